@@ -80,13 +80,14 @@ class Findings:
         gray: Collection[dict[str, Any]] = (),
         /,
         **numbers: float | None,
-    ) -> None:
-        """Adds a mild wait that exceeds its bound.  `gray` are the faults that a known limit may match."""
+    ) -> Violation:
+        """Adds and returns a mild wait that exceeds its bound.  `gray` are the faults that a known limit may match."""
         finding = self.new(kind, message, ops, wait.duty.hosts, wait.overdue_at, **wait.numbers, **numbers)
         finding.since, finding.until = wait.since, wait.until
         named = {fault["fault"] for fault in gray}
         finding.faults = [*gray, *(fault for fault in finding.faults if fault["fault"] not in named)]
         self.append(finding, (), gray_faults.doubt_of_limits(finding, self._table.run, wait.harsh_until))
+        return finding
 
     def new(
         self,

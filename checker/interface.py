@@ -130,6 +130,11 @@ class Promise:
     unharmed: Callable[[PromiseSummary], str] = lambda _: ""
     remark: Callable[[PromiseSummary], str] = lambda _: ""
 
+    @property
+    def needs_election(self) -> bool:
+        """Whether it is about votes and their epochs, which a primary and its replicas do not have."""
+        return not {"votes", "disk", "restarts", "internals"}.isdisjoint(self.needs)
+
     def __post_init__(self) -> None:
         _check_name("promise", self.name)
         _check_choice(self.name, "category", self.category, Category)

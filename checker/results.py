@@ -55,7 +55,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
     leader: str | None = None
     """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader.  For
-    `overlap` and the codes of tokens, the newer candidate."""
+    `overlap` and the codes of tokens, the newer candidate.  For a failover that was due, the lost primary."""
     excuse: str | None = None
     """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
     For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit".

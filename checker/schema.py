@@ -103,6 +103,16 @@ class Bounds(msgspec.Struct):
     """From a server's start to its first report."""
     detection_s: Bound | None = None
     """The shortest silence that can trip the system's failure detector."""
+    lost_writes: Count | None = None
+    lost_writes_s: Bound | None = None
+    """With `replication`, how many writes `durability` lets a run lose, and in how long a window.  If neither is
+    given, it may lose none."""
+    two_primaries_s: Bound | None = None
+    """With `replication`, for how long `unique-leader` lets two primaries take writes."""
+
+
+LIMITS = {"lost_writes": "durability", "lost_writes_s": "durability", "two_primaries_s": "unique-leader"}
+"""The fields of `Bounds` that are limits for a primary, each with the promise that it claims."""
 
 
 class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -23,6 +23,8 @@ from onethrone.checker.wording import Phrases, PromiseSummary
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
+MEASURED = ("durability", "unique-leader")
+"""The promises that a run with `replication` measures even if it does not judge them."""
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
@@ -93,6 +95,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
             name: str(why.get(name) or f"{run.system or 'the system'} does not claim it")
             for name, promise in catalog.promises_of(run.election).items()
             if name in run.unjudged or (promise.opt_in and name not in run.claimed)
+            if not (run.replication and (promise.needs_election or name in MEASURED))
         }
         promises |= {name: reason for name, reason in unreported.items() if name not in promises}
         return cls(run.impossible_faults | (end.impossible_faults if end else {}), promises)
@@ -253,6 +256,14 @@ def append_sentences(head: Summary, *sentences: str) -> Summary:
     """Returns the summary with more sentences at its end.  Empty ones are skipped."""
     text, details = (" ".join(filter(None, [start, *sentences])) for start in (head.text, head.details))
     return Summary(text, head.headline, details)
+
+
+def extend_headline(head: Summary, sentences: str) -> Summary:
+    """Returns the summary with more sentences in its headline, with which its text begins."""
+    if not sentences:
+        return head
+    headline = f"{head.headline.removesuffix('.')}. {sentences}"
+    return Summary(headline + head.text.removeprefix(head.headline).removeprefix("."), headline, head.details)
 
 
 def _one_part(sentence: str) -> Summary:

@@ -34,6 +34,7 @@ from onethrone.checker.facts import clients, members, names, services
 from onethrone.checker.facts.forgetting import damage as fault_damage
 from onethrone.checker.facts.loading import load, tabulate
 from onethrone.checker.facts.table import Table
+from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
@@ -91,6 +92,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """What the verdict is about, in the user's own names."""
     failovers: int | None = None
     """The number of failovers that were judged against a bound.  None in the results of earlier versions."""
+    failover_cost: FailoverCost | None = None
+    """For a primary, the writes that it lost and the time with two primaries, whether they are violations or not."""
     kept_unsynced: dict[str, str] = {}
     """The files in which a power cut may have left unsynced data, each with the reason."""
     snapshots: int = 0
@@ -174,6 +177,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def unconfirmed(self) -> list[Violation]:
         """The violations of a fast run that count only if they come back at the user's own settings."""
         return [violation for result in self.results for violation in result.unconfirmed]
+
+    @property
+    def cost_text(self) -> str:
+        """`failover_cost` as the headline has it, after the violations; or nothing."""
+        return self.failover_cost.describe([one.code for one in self.violations]) if self.failover_cost else ""
 
     @property
     def caveats(self) -> str:
@@ -312,6 +320,7 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
         fast_misses=_fast_misses(table, results),
         subject=run.subject,
         failovers=failovers.count(run, results),
+        failover_cost=FailoverCost.of(table),
         kept_unsynced=summary.kept_unsynced(table),
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
@@ -335,6 +344,7 @@ def check_promises(
 def _check(promise: Promise, table: Table) -> Result:
     run = table.run
     means_nothing = promise.category == "liveness" and promise.name in run.unjudged and not run.standing_leader
+    means_nothing |= bool(run.replication) and promise.needs_election and promise.name in run.unjudged
     if means_nothing or (promise.needs_faults and not run.faults_known):
         return Result(promise.name, True, judged=False)
     return promise.check(table)
@@ -397,8 +407,9 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
             errors.add(op)
     for violation in verdict.violations:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
+    head = summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits)
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
-        summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits),
+        summary.extend_headline(head, verdict.cost_text),
         fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_damage_text,

@@ -362,7 +362,7 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
 
 
 def _needs_epochs(run: RunOp) -> bool:
-    return run.lease is None and "unique-leader" not in run.unjudged
+    return run.lease is None and run.replication is None and "unique-leader" not in run.unjudged
 
 
 def _check_fault(fault: FaultOp, f: str, run: RunOp) -> None:

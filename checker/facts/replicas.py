@@ -10,7 +10,8 @@ not lead, or is cut off from enough deciders to depose it.
 
 The rules:
 
-1.  A member that leads takes over only from a lost primary.  So an old primary that returns as one does not.
+1.  A replica that begins to lead was promoted.  Any other member that leads takes over only from a lost primary, so an
+    old primary that returns as one does not.  With a lock, neither does one that has merely not stepped down yet.
 2.  What a replica was when the primary was lost, it stays for as long as that lasts.  But a fault on the replica ends
     `caught-up`.  So does the restart of a decider that is no store, since it may have forgotten the replicas.
 3.  Deciders promote the most advanced replica.  So one that they could have chosen has not diverged, unless the old
@@ -57,15 +58,25 @@ def facts(table: Table) -> Rows:
 def primaries(table: Table) -> Timeline[str]:
     """Returns the primary at each instant, by rule 1; empty before the first."""
     changes, voters = [(-FOREVER, "")], table.run.voters
-    able = {(host, host): ALWAYS - _lost(table, host) for host in voters}
-    follows = {(host, other): _following(table, host, other) for host in voters for other in voters if other != host}
-    for time, _, pairs in sweep(able | follows, frozenset):
-        since, primary = changes[-1]
-        if (primary, primary) not in pairs:
-            rivals = [(_leads_since(table, host, time), host) for host in voters if (host, host) in pairs]
-            if heirs := [(began, host) for began, host in rivals if began >= since or (primary, host) in pairs]:
-                changes.append((time, max(heirs)[1]))
+    holds_lock = table.run.replication is not None and table.run.replication.holds_lock
+    promotions = {time: host for host in voters for time in _promotions(table, host)}
+    able = sweep({host: ALWAYS - _lost(table, host) for host in voters}, frozenset)
+    for time in sorted({*promotions, *able.times}):
+        (since, primary), rivals = changes[-1], [(_leads_since(table, host, time), host) for host in able.at(time)]
+        heirs = [(began, host) for began, host in rivals if began >= since or not holds_lock]
+        if time in promotions:
+            changes.append((time, promotions[time]))
+        elif heirs and primary not in able.at(time):
+            changes.append((time, max(heirs)[1]))
     return Timeline(changes)
+
+
+def _promotions(table: Table, host: str) -> Iterator[int]:
+    following, stopped = (table.when(kind, of=host).recorded for kind in ("follows", "stopped"))
+    for since, until in table.when("leads", of=host).recorded.gaps(-FOREVER, FOREVER):
+        started_at = max([since, *(end for _, end in stopped.overlapping(since, until))])
+        if until < FOREVER and following.overlapping(started_at, until):
+            yield until
 
 
 def _leads_since(table: Table, host: str, time: int) -> int:

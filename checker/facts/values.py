@@ -262,7 +262,8 @@ def read_at_the_end(table: Table) -> list[str]:
 @derived
 def losses(table: Table) -> list[Loss]:
     """Returns the final reads that have lost values."""
-    return list(_missing(table, of(table).acknowledged if table.run.dirty_reads else of(table).commits))
+    is_dirty = table.run.dirty_reads or table.run.replication  # any replica may be ahead of the one that is promoted
+    return list(_missing(table, of(table).acknowledged if is_dirty else of(table).commits))
 
 
 @derived

@@ -14,8 +14,8 @@ A replica can follow its leader and yet never apply another entry.  Only its cli
 The rules:
 
 1.  A *miss* is a read or a connection that did not succeed, or a read that lacked a value older than the clients'
-    timeout.  A final read that lacks values is left to `durability`.  If that is not judged, it is a miss as long as
-    the leader lists them.
+    timeout.  A final read that lacks values is left to `durability`.  If that is not judged, or only judges a
+    primary, it is a miss as long as the leader lists them.  Nobody misses a write that the primary has lost.
 2.  Both clocks run from the first miss to the last.  The mild one starts again where clients stopped asking, and when
     the member visibly *gains*: it lists more values than before, or finds one as new as a value that it had missed.
     While nothing is due, the harsh one only stops.
@@ -33,6 +33,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from onethrone.checker import failover_cost
 from onethrone.checker.facts import clients, values, writes
 from onethrone.checker.facts.conditions import converged
 from onethrone.checker.facts.fact import EFFECTS, Doubt
@@ -98,7 +99,7 @@ def _recovery(table: Table) -> Span:
 def _due(table: Table, host: str) -> Intervals:
     group = table.written
     joined = group.when("joined", of=host).sure.within(*_recovery(table)) & converged(group, "recorded", "recorded")
-    return joined - group.when(*EFFECTS).may - group.when("no-clients", "outsider", "suspect", of=host).may
+    return joined - group.when(*EFFECTS).may - group.when("no-clients", "outsider", "suspect", "diverged", of=host).may
 
 
 def _must_serve(table: Table, host: str, before: Op) -> bool:
@@ -141,9 +142,11 @@ def _misses(table: Table, host: str) -> tuple[list[Miss], int]:
 def _failures(table: Table) -> list[Miss]:
     """Rule 1, for all servers from the start of the recovery on."""
     known, (since, until) = values.of(table), _recovery(table)
+    lost = {value for loss in failover_cost.losses(table) for value in loss.values} if table.run.replication else ()
+    stale = (one for one in known.stale if one.ok.f == "read" and one.value not in lost)
     pairs = [
         *known.unanswered,
-        *(one[:2] for one in known.stale if one.ok.f == "read" and one.age_ns > table.run.client_timeout_ns),
+        *(one[:2] for one in stale if one.age_ns > table.run.client_timeout_ns),
         *(read[:2] for read in values.final_reads(table) if not _is_complete(table, read)),
         *(one for one in writes.attempts(table.written, since, until) if one.invoke.f == "connect"),
     ]
@@ -152,7 +155,7 @@ def _failures(table: Table) -> list[Miss]:
 
 
 def _is_complete(table: Table, read: values.Listing) -> bool:
-    if read.answer.type != "ok" or "durability" not in table.run.unjudged:
+    if read.answer.type != "ok" or not ("durability" in table.run.unjudged or table.run.replication):
         return read.answer.type == "ok"
     lost = (value for loss in values.losses(table) if loss.read is read.answer for value in loss.values)
     leaders = table.written.hosts("leads", read.invoke.time, read.answer.time + 1)

@@ -23,7 +23,7 @@ The waits beside something gray belong to `gray-failures`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from onethrone.checker import account, failovers, gray_faults, name_outages, witnesses
@@ -248,8 +248,9 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
             "lasting leader",
             f"{plural(brief, 'leader')} fell within {seconds(table.run.detection_ns)} s; {roles}",
         )
-    if isinstance(now, PrimaryConditions) and (cause := _describe_obstacle(table, now)):
-        roles += f"; the settings rule out every failover: {cause}"
+    failover = _failover_numbers(now, duty.hosts) if isinstance(now, PrimaryConditions) else {}
+    if obstacle := describe_obstacle(failover):
+        roles += f"; the settings rule out every failover: {obstacle}"
     edges = table.ops_around(wait.since, wait.until)
     message = (
         f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{', '.join(members)} had no {lack} for "
@@ -262,14 +263,23 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
         "leaders": len(leading) or None,
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
-    findings.add_wait(kind, message, ops, wait, gray, **numbers)
+    finding = findings.add_wait(kind, message, ops, wait, gray, **numbers, **failover)
+    finding.leader = now.majority.primary if failover and now.majority else None
 
 
-def _describe_obstacle(table: Table, now: PrimaryConditions) -> str:
-    if now.lacks_deciders:
-        others = len(now.rules.deciders - {now.primary})
-        return f"it takes {table.run.deciders_needed} deciders, and there are only {others} without {now.primary}"
-    return "no replica may be promoted" if now.lacks_candidates else ""
+def _failover_numbers(now: PrimaryConditions, hosts: frozenset[str]) -> dict[str, int]:
+    """Nothing, unless the wait is for a promotion."""
+    if not now.primary or now.primary in hosts:
+        return {}
+    deciders = {"deciders": len(now.rules.deciders - {now.primary}), "deciders_needed": now.rules.deciders_needed}
+    return {"eligible": len(hosts.difference(now.settings.ineligible))} | (deciders if now.lacks_deciders else {})
+
+
+def describe_obstacle(numbers: Mapping[str, float]) -> str:
+    """Returns which settings rule out every failover, given the numbers of a violation; or nothing."""
+    if "deciders_needed" in numbers:
+        return f"a quorum of {numbers['deciders_needed']} with only {plural(int(numbers['deciders']), 'decider')} left"
+    return "no replica may be promoted" if numbers.get("eligible") == 0 else ""
 
 
 def _was_elected(table: Table, wait: Wait) -> bool:
@@ -323,6 +333,10 @@ def _describe_state(table: Table, host: str, time: int) -> str:
 
 
 def _no_leader(of: Phrases) -> str:
+    if obstacle := describe_obstacle(of.worst.numbers):
+        return f"No {of.words.leader} for {of.duration}, since the settings rule out a failover: {obstacle}"
+    if "eligible" in of.worst.numbers:
+        return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
     common = "common " if of.worst.numbers.get("leaders") else ""
     common = "lasting " if of.worst.numbers.get("brief_leaders") else common
     return f"No {common}{of.words.leader} for {of.duration} with a healthy majority"

@@ -13,6 +13,8 @@ The rules:
 5.  It is tested only by writes that were acknowledged during a fault, or just before one.
 6.  No final read lists a value twice.  A client may also repeat values, as when its pages overlap.  So this is proof
     only if most of those writes may have been retried: they got no answer, or a late one.  Otherwise it is unknown.
+7.  With `replication`, only the primary's final read counts, and it may lack as much as `schema.Bounds` allows
+    (`checker.failover_cost`).
 """
 
 from __future__ import annotations
@@ -22,8 +24,8 @@ from collections.abc import Iterator
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import account
-from onethrone.checker.facts import values, writes
+from onethrone.checker import account, failover_cost
+from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.forgetting import damage
 from onethrone.checker.facts.intervals import FOREVER
@@ -49,7 +51,7 @@ def check(table: Table) -> Result:
     """Judges what reads returned, and what the final ones lack."""
     findings, known = Findings(table, PROMISE.name), values.of(table)
     for are_damage in (False, True):
-        _add_losses(table, findings, list(_losses(table, are_damage)))
+        (_add_primary_loss if table.run.replication else _add_losses)(table, findings, list(_losses(table, are_damage)))
     _add_bad_reads(table, findings)
     _add_duplicates(table, findings)
     reasons = [*([] if known.acknowledged else [writes.none_acknowledged(table.written)]), *_unread(table)]
@@ -61,6 +63,8 @@ def check(table: Table) -> Result:
         "reads": known.answered,
         "servers_read_at_the_end": values.read_at_the_end(table),
     }
+    if table.run.replication and failover_cost.is_counted(table):
+        stats["lost"] = len({value for loss in failover_cost.losses(table) for value in loss.values})
     if dirty := values.dirty(table):
         stats["dirty_reads"] = len(dirty)
     return findings.result(stats | account.write_stats(table.written), reasons, "" if exposed or reasons else UNEXPOSED)
@@ -68,7 +72,7 @@ def check(table: Table) -> Result:
 
 def _losses(table: Table, are_damage: bool) -> Iterator[Loss]:
     """Yields the part of each loss that data faults explain, or else the rest."""
-    for read, lost in values.losses(table):
+    for read, lost in failover_cost.losses(table) if table.run.replication else values.losses(table):
         if part := [value for value in lost if bool(damage.causes_of_loss(table, read, value)) == are_damage]:
             yield Loss(read, part)
 
@@ -95,6 +99,34 @@ def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
         )
         causes = {cause for value in lost for cause in damage.causes_of_loss(table, read, value)}
         findings.append(finding, ["presence"], causes=causes)
+
+
+def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> None:
+    """Applies rule 7.  The proof has the longest window, and the next write that lasted: its server lacked them."""
+    known, bounds, lost = values.of(table), table.run.bounds, {value for loss in losses for value in loss.values}
+    if not (windows := failover_cost.windows(table, lost)) or table.run.replication is None:
+        return
+    window, read = max(windows, key=lambda one: one.length_s), losses[-1].read
+    limits = {"lost_writes": (len(lost), bounds.lost_writes), "lost_writes_s": (window.length_s, bounds.lost_writes_s)}
+    stated = {name: pair for name, pair in limits.items() if pair[1] is not None}
+    if stated and all(size <= (limit or 0) for size, limit in stated.values()):
+        return
+    first, last = window.acknowledgements[0], window.acknowledgements[-1]
+    later = (ok for value, ok in known.acknowledged.items() if known.tried[value].index > first.index)
+    kept = next((ok for ok in later if ok.server and ok.value not in lost), None)
+    limit = "".join(f"; the limit is {name} = {limit:g}" for name, (_, limit) in stated.items())
+    message = (
+        f"the final read of the {table.run.words.leader} {read.server} (op {read.index}) lacks "
+        f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}"
+        f"{failover_cost.advice(table.run.replication.loss_setting)}{limit}"
+    )
+    numbers = {"lost": len(lost), "acknowledged": len(known.acknowledged), "first": first.value, "last": last.value}
+    numbers |= {"windows": len(windows), "window_s": window.length_s, "next_kept": kept and kept.value}
+    numbers["diverged"] = int(failover_cost.has_diverged(table, lost)) or None
+    ops = [op.index for op in (read, first, last, kept) if op]
+    causes = {cause for value in lost for cause in damage.causes_of_loss(table, read, value)}
+    finding = findings.new(LOST_WRITE, message, ops, [str(read.server)], read.time, **numbers)
+    findings.append(finding, ["presence"], causes=causes)
 
 
 def _add_bad_reads(table: Table, findings: Findings) -> None:
@@ -157,6 +189,8 @@ def _unread(table: Table) -> Iterator[Reason]:
     if len(read) == 1 and table.run.leader_reads:
         exempt |= {host for host, answer in answers.items() if answer.type == "fail"}
     unread = [host for host in table.hosts("voter", FOREVER - 1) if host not in exempt]
+    if table.run.replication:
+        unread = [] if failover_cost.is_counted(table) else [replicas.primaries(table).at(table.shutdown_at)]
     cause = next((f"; on {host}: {op.error}" for host in unread if (op := answers.get(host)) and op.error), "")
     if not read:
         yield Reason("no-final-read", f"there is no final read (a read-all during or after full recovery){cause}")
@@ -177,6 +211,9 @@ def _listed(first_values: list[int], total: int) -> str:
 def _lost_writes(of: Phrases) -> str:
     """What any final read lacks, and where, unless every server that was read lacks something."""
     numbers = of.worst.numbers
+    if "window_s" in numbers:
+        lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
+        return failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
     only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
     acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
     where = "" if of.hosts.issuperset(of.result.stats.get("servers_read_at_the_end", ())) else f" on {of.servers}"
@@ -195,7 +232,14 @@ def _values_read(of: Phrases) -> str:
 def _held(summary: PromiseSummary) -> str:
     stats = summary.result.stats
     values = plural(stats["acknowledged"], "acknowledged value")
+    if "lost" in stats:  # the headline says how many
+        return f"{stats['met_a_fault']:,} of {values} met a fault"
     return f"none of {values} was lost ({stats['met_a_fault']:,} met a fault)"
+
+
+def _unharmed(summary: PromiseSummary) -> str:
+    is_said = summary.is_broken("linearizable") or "lost" in summary.result.stats
+    return "" if is_said else "No acknowledged write was lost."
 
 
 def _dirty_reads(summary: PromiseSummary) -> str:
@@ -251,6 +295,7 @@ PROMISE = Promise(
     stat_labels={
         "creates": "writes sent",
         "acknowledged": "writes acknowledged",
+        "lost": "of these, writes that the primary lacks",
         "met_a_fault": "of these, writes that met a fault",
         "dirty_reads": "values that were only read, and then vanished",
         "longest_without_write_s": "longest time without an acknowledged write",
@@ -258,6 +303,7 @@ PROMISE = Promise(
         "application_wait_s": "longest time in which an application could not write",
     },
     held=_held,
-    unharmed=lambda summary: "" if summary.is_broken("linearizable") else "No acknowledged write was lost.",
+    is_broken_unclaimed=lambda result: any("window_s" not in one.numbers for one in result.violations),
+    unharmed=_unharmed,
     remark=_dirty_reads,
 )

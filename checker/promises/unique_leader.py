@@ -14,6 +14,8 @@ The rules:
 4.  A first leader needs no epoch, since it may be *appointed*.  It is inferred to lead any that its followers name.
 5.  In an import, only two different servers convict, since logs may repeat themselves.  A leader that is marked
     `restarts_epochs` starts the count of epochs again, and makes the promise unknown.
+6.  A primary may reuse an epoch, and so may another.  With `replication`, only writes prove two primaries
+    (`checker.failover_cost`), and they may last for `Bounds.two_primaries_s`.
 """
 
 from __future__ import annotations
@@ -24,13 +26,15 @@ from collections.abc import Iterator
 from itertools import groupby, pairwise, takewhile
 from operator import attrgetter
 
+from onethrone.checker import failover_cost
+from onethrone.checker.facts import replicas, writes
 from onethrone.checker.facts.leaderships import stretches
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Promise, ViolationType
+from onethrone.checker.interface import Promise, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result
+from onethrone.checker.results import Reason, Result, format_duration
 from onethrone.checker.wording import PromiseSummary
 
 UNNAMED_MAX_NS = 2_000_000_000
@@ -39,6 +43,8 @@ UNNAMED_MAX_NS = 2_000_000_000
 
 def check(table: Table) -> Result:
     """Compares the leaders of each epoch."""
+    if table.run.replication:
+        return _check_primaries(table, table.run.replication.fencing_setting)
     findings, claims = Findings(table, PROMISE.name), sorted(_claims(table), key=attrgetter("time", "index"))
     recounts = [op for op in claims if op.value.restarts_epochs and not table.run.faults_known]
     reasons = [_recounted(table, op) for op in recounts]
@@ -62,6 +68,30 @@ def check(table: Table) -> Result:
             what = f"may have led {table.run.words.epoch} {epoch}, but not each named it as it led"
             reasons.append(_inferred(table, ops, what))
     return findings.result({"epochs": len(by_epoch), "established": len(claims)}, reasons)
+
+
+def _check_primaries(table: Table, setting: str) -> Result:
+    findings, limit_s = Findings(table, PROMISE.name, rests_on_timing=True), table.run.bounds.two_primaries_s
+    splits = failover_cost.splits(table)
+    for split in (split for split in splits if not limit_s or split.length_s > limit_s):
+        new, old, last = split.new, split.old[0], split.old[-1]
+        message = (
+            f"{old.server} acknowledged {plural(len(split.old), 'write')} after {new.server} had taken over and "
+            f"acknowledged one (op {new.index}), for {format_duration(split.length_s)}"
+            f"{f' (limit {limit_s:g} s)' if limit_s else ''}{failover_cost.advice(setting)}"
+        )
+        ops, servers = [new.index, old.index, last.index], [str(new.server), str(old.server)]
+        numbers = {"duration_s": split.length_s, "writes": len(split.old), "bound_s": limit_s}
+        finding = findings.new(TWO_PRIMARIES, message, ops, servers, old.time, **numbers)
+        finding.since, finding.until = new.time, last.time
+        findings.append(finding, ("presence", "absence"))
+    writers = {op.server for op in writes.acknowledgements(table)} - {None}
+    stats = {
+        "promotions": max(0, len(replicas.primaries(table).times) - 2),
+        "two_primaries_s": max((split.length_s for split in splits), default=0.0),
+        "splits": len(splits),
+    }
+    return findings.result(stats, untested="" if len(writers) > 1 else "no second server acknowledged a write")
 
 
 def _names_epoch(op: Op) -> bool:
@@ -161,7 +191,15 @@ def _recounted(table: Table, op: Op) -> Reason:
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
 
+def _unharmed(summary: PromiseSummary) -> str:
+    if "splits" in summary.result.stats:
+        return "" if summary.result.stats["splits"] else "No two primaries took writes at once."
+    return f"No {summary.words.epoch} had two {summary.words.leaders}."
+
+
 def _held(summary: PromiseSummary) -> str:
+    if "splits" in summary.result.stats:
+        return "" if summary.result.stats["splits"] else "no two primaries took writes at once"
     epochs, words = summary.result.stats["epochs"], summary.words
     if not epochs:  # only an appointed leader led
         return f"no {words.epoch} had two {words.leaders}"
@@ -175,6 +213,15 @@ TWO_LEADERS = ViolationType(
     damage=lambda of: f"Two {of.words.leaders}{of.in_epochs}",
     rank=50,
     data_fault_rule="second leader",
+)
+
+TWO_PRIMARIES = ViolationType(
+    code="two-primaries",
+    severity="critical",
+    title="two primaries took writes at once",
+    damage=lambda of: f"Two primaries took writes for {of.duration}",
+    rank=51,
+    extent=by_number("duration_s"),
 )
 
 EPOCH_REUSED = ViolationType(
@@ -192,10 +239,15 @@ PROMISE = Promise(
     statement="No two servers become the {leader} of the same {epoch}.",
     category="safety",
     check=check,
-    violation_types=(TWO_LEADERS, EPOCH_REUSED),
+    violation_types=(TWO_LEADERS, TWO_PRIMARIES, EPOCH_REUSED),
     needs=("epochs",),
     needs_faults=False,
-    stat_labels={"established": "leaderships"},
+    is_broken_unclaimed=lambda result: "splits" not in result.stats,  # the headline has those anyway
+    stat_labels={
+        "established": "leaderships",
+        "splits": "times with two primaries",
+        "two_primaries_s": "longest time with two primaries",
+    },
     held=_held,
-    unharmed=lambda summary: f"No {summary.words.epoch} had two {summary.words.leaders}.",
+    unharmed=_unharmed,
 )

@@ -48,7 +48,7 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option, trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
 from onethrone.harness.plan.file import own_copy
-from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.options import OPTIONS, Options
 from onethrone.harness.plan.schema import Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
@@ -57,6 +57,7 @@ from onethrone.harness.systems import registry
 from onethrone.nemesis import SEED_MAX
 
 DEFAULT = Path("campaign.toml")
+_BOUNDS = ("max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
 _NAME_YOUR_SYSTEM = (
     "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to get a plan to edit.\n"
     "  `onethrone list systems` lists the built-in ones. docs/writing-a-system.md shows how to add yours."
@@ -84,6 +85,12 @@ class _Options:
     @property
     def changes(self) -> list[str]:
         return list(self.of_run.get("settings", ()))
+
+    @property
+    def bounds(self) -> Document:
+        """The table `bounds` of each target."""
+        given: Document = dict(self.of_run)
+        return {OPTIONS[name].flag.key.removeprefix("bounds."): given[name] for name in _BOUNDS if name in given}
 
     @property
     def has_limits(self) -> bool:
@@ -136,6 +143,7 @@ class _Options:
 @flags(
     "ssh_config",
     *SAFETY,
+    *_BOUNDS,
     time_limit_s="Length of each run on hosts. Default: 120 s, or longer if the system's bounds need it.",
     speedup="Divide the system's timeouts by N for four fifths of the time. 1: only your own settings. Default: as "
     "much as the system allows.",
@@ -188,7 +196,7 @@ def _check_options(options: _Options) -> None:
             "--resume continues a campaign with its own systems, hosts and seeds",
             remedy="Leave out the options that change them, or start a new campaign.",
         )
-    if not options.systems and (options.changes or (options.init and options.plan_keys())):
+    if not options.systems and (options.changes or options.bounds or (options.init and options.plan_keys())):
         raise UsageError("these options need a system", remedy=_NAME_YOUR_SYSTEM)
     if options.systems and options.path and not options.init:
         raise UsageError(
@@ -327,6 +335,7 @@ def _document(options: _Options) -> Document:
     label = "-".join(dict.fromkeys(plans.system_label(run.system) for run in runs))
     name = f"{label}-campaign" if len(label) <= 30 else "campaign"
     targets = [_target_table(run, sorted({len(spec.names) for spec in specs})) for run in runs]
+    targets = [target | {"bounds": options.bounds} if options.bounds else target for target in targets]
     return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
 
 

@@ -15,6 +15,7 @@ from typing import TypeVar
 import msgspec
 
 from onethrone.checker.plural import plural
+from onethrone.checker.schema import LIMITS
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
@@ -66,7 +67,7 @@ def problems(plan: Plan) -> list[Problem]:
         if name not in SCENARIOS
     ]
     result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
-    result += conformance.limit_problems(plan.known_limits)
+    result += [*conformance.limit_problems(plan.known_limits), *_limit_problems(plan)]
     try:
         members, names = host_names(plan), all_hosts(plan)
     except UsageError as error:
@@ -95,6 +96,13 @@ def problems(plan: Plan) -> list[Problem]:
     conformance.check_profile(system)
     # Servers cannot be described with invalid settings.
     return [*result, *(_settings_problems(plan) or _server_problems(system, plan)), *_system_problems(system, plan)]
+
+
+def _limit_problems(plan: Plan) -> Iterator[Problem]:
+    """A limit that nothing judges must not look as if it had held."""
+    for name in (name for name in LIMITS if getattr(plan.bounds, name) is not None):
+        if fewest_members(plan) != MIN_REPLICATED:
+            yield Problem("bounds", name, "is a limit for a primary with Sentinels or a store; leave it out")
 
 
 def fewest_members(plan: Plan) -> int:

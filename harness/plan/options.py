@@ -128,11 +128,18 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self.client != NO_WORKLOAD and not self.custom_client
 
 
+LostWrites = Annotated[int, Meta(ge=0, le=10**9)]
+LimitSeconds = Annotated[float, Meta(ge=0, le=DAY_S)]
+
+
 class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Bounds in seconds that replace those that the system claims; 0 is the system's."""
+    """Bounds in seconds that replace those that the system claims; 0 is the system's.  And limits for a primary."""
 
     convergence_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
     stepping_down_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
+    lost_writes: LostWrites | None = None
+    lost_writes_s: LimitSeconds | None = None
+    two_primaries_s: LimitSeconds | None = None
 
 
 ANY_TEXT = r"(?s:.*)"
@@ -272,6 +279,22 @@ class RunOptions(TypedDict, total=False):
             "50ms",
             key="nemesis.latency_s",
         ),
+    ]
+    max_lost_writes: Annotated[
+        LostWrites,
+        Flag("Fail if a primary loses more than N acknowledged writes. Default: count them.", key="bounds.lost_writes"),
+    ]
+    max_loss_window_s: Annotated[
+        LimitSeconds,
+        Flag(
+            "Fail if a primary loses the writes of a longer time. Default: measure it.",
+            "5s",
+            key="bounds.lost_writes_s",
+        ),
+    ]
+    max_two_primaries_s: Annotated[
+        LimitSeconds,
+        Flag("Fail if two primaries take writes for longer. Default: measure it.", "5s", key="bounds.two_primaries_s"),
     ]
     promises: Annotated[
         Sequence[str | Callable[..., Any]],

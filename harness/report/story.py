@@ -26,7 +26,17 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.roster import Roster
-from onethrone.harness.report.causes import crashes, elections, leases, lists, reads, surroundings, waits, writes
+from onethrone.harness.report.causes import (
+    crashes,
+    elections,
+    leases,
+    lists,
+    primaries,
+    reads,
+    surroundings,
+    waits,
+    writes,
+)
 from onethrone.harness.report.causes.lines import FAULTS_MAX, Diagnosis, StoryLine, change_line
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -39,6 +49,7 @@ MARGIN_MIN_NS = 100_000_000
 
 REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] = {
     "two-leaders": elections.second_leader,
+    "two-primaries": primaries.two_primaries,
     "epoch-reused": elections.second_leader,
     "epoch-decreased": elections.forgetting,
     "epoch-not-accepted": elections.epoch_not_accepted,
@@ -73,6 +84,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
 }
 """By code: from the group, the violation and its ops to its cause, or else None.  A violation whose code is not here
 gets a story of what happened around it."""
+WITH_REPLICATION = REASONING | {"lost-write": primaries.lost_write, "no-leader": primaries.no_primary}
 
 
 class Story(NamedTuple):
@@ -115,7 +127,8 @@ def story_of(ops: Iterable[Op], verdict: Verdict, promise: str | None = None) ->
 
 def tell(record: RunRecord, violation: Violation) -> Story:
     """The story of one of the record's violations."""
-    proof, reasoning = record.proof(violation), REASONING.get(violation.code)
+    by_code = WITH_REPLICATION if record.timeline.run and record.timeline.run.replication else REASONING
+    proof, reasoning = record.proof(violation), by_code.get(violation.code)
     cause = reasoning(record.group_of(violation), violation, proof) if reasoning and proof else None
     is_unexplained = bool(violation.code) and reasoning is None
     cause = surroundings.around(record.group_of(violation), violation, proof) if is_unexplained else cause

@@ -75,6 +75,7 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "subject": visible(verdict.subject),
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
+        "cost_text": visible(verdict.cost_text),
         "caveats": visible(verdict.caveats),
         "reasons": [visible(reason) for reason in verdict.reasons],
         **({"fast_misses": misses} if misses else {}),

@@ -13,7 +13,7 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.schema import RunOp
+from onethrone.checker.schema import LIMITS, RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common.transitions import typed
@@ -46,9 +46,11 @@ def run_value(
 
     Raises UsageError for a plug-in that states no bound.
     """
-    profile, overrides = profile or system.profile(), dict(bounds or {})
+    profile = profile or system.profile()
+    overrides = {**profile.limits, **(bounds or {})}
     bounded = _claims_by_bound(profile)
-    reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
+    limited = {promise for name, promise in LIMITS.items() if name in overrides and profile.replication}
+    reported = {one.promise: one.why for one in profile.claims if one.kind == "reported" and one.promise not in limited}
     if (clients := profile.clients) is None:
         for promise in client_promises():
             reported.setdefault(promise, f"{profile.name} has no client that could write and read")

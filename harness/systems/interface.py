@@ -406,6 +406,7 @@ class Profile:
         assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         replication: How a primary is replaced, if a store or Sentinels decide that.  None if the servers vote.
+        limits: With `replication`, what its claims tolerate: `lost_writes`, `lost_writes_s` and `two_primaries_s`.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
         services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
@@ -433,6 +434,7 @@ class Profile:
     assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
     replication: Replication | None = None
+    limits: Mapping[str, float] = field(default_factory=dict)
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
     services: Sequence[ServerSpec] = ()

@@ -51,7 +51,7 @@ class PrimaryStory(Story):
         for second in range(since, until):
             self.create(first + second - since, second + 0.25, type, server)
 
-    def finish(self, at: float = 60, **lists: list[list[int]]) -> PrimaryStory:
+    def finish(self, at: float = 60, /, **lists: list[list[int]]) -> PrimaryStory:
         for delay, phase in enumerate(("majority", "everyone", "end")):
             self.phase(phase, at + delay)
         for host, ranges in lists.items():

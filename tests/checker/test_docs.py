@@ -62,6 +62,7 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.Stream,
         schema.End,
         schema.LeaseTerms,
+        schema.Replication,
         schema.Act,
         schema.Lead,
         schema.Want,

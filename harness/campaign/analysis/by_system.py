@@ -168,7 +168,8 @@ class SystemResult(NamedTuple):
     @property
     def writes_unchecked(self) -> bool:
         """Whether it is valid although no run looked for lost writes."""
-        return bool(self.checked) and not self.checked_lease and "durability" not in self.counts.checked
+        is_checked = self.checked_lease or self.counts.failover_cost or "durability" in self.counts.checked
+        return bool(self.checked) and not is_checked
 
     @property
     def label(self) -> str:

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from onethrone.checker.catalog import rank
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid, format_duration
-from onethrone.checker.summary import Summary, append_sentences
+from onethrone.checker.summary import Summary, append_sentences, extend_headline
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
 from onethrone.harness.campaign.analysis.totals import TIME_UP, FailureGroup, Totals, WorkerStats, quantity
@@ -223,7 +223,13 @@ def _summary(
         headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
         if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
             headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
-    return append_sentences(Summary(headline, headline, ""), *details.values())
+    return append_sentences(extend_headline(Summary(headline, headline, ""), _costs(systems)), *details.values())
+
+
+def _costs(systems: Sequence[SystemResult]) -> str:
+    """What the failovers of each primary cost, over all its runs."""
+    costs = [(system.label, cost.describe()) for system in systems if (cost := system.counts.failover_cost)]
+    return " ".join(f"{label}: {text}" if len(systems) > 1 else text for label, text in costs[:NAMED_MAX] if text)
 
 
 def _lower(sentence: str) -> str:

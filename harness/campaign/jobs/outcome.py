@@ -22,6 +22,7 @@ from typing import Self
 import msgspec
 
 from onethrone.checker.catalog import legacy_name
+from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.gray_faults import name_limit
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
@@ -185,6 +186,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Promise -> number of valid or invalid runs in which it was tested, and held."""
     longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
+    failover_cost: FailoverCost | None = None
     limited: Limited = Limited()
     damaged: Damaged = Damaged()
     unconfirmed: RunsOfJob = 0
@@ -245,6 +247,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
         self.longest |= other.longest
+        self.failover_cost = other.failover_cost + self.failover_cost if other.failover_cost else self.failover_cost
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
         add_counts(self.known_limits, other.known_limits)
@@ -286,6 +289,7 @@ class JobOutcome(Tally):
     def note_checked(self, verdict: Verdict) -> None:
         """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
         self.damaged, self.kept_unsynced = Damaged.of(verdict), int(bool(verdict.kept_unsynced))
+        self.failover_cost = verdict.failover_cost
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
         self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
         held = [result.name for result in verdict.results if result.status == "valid"]

@@ -283,6 +283,9 @@ class Group:
 
     def cut_from_quorum(self, leader: str, since: int, until: int) -> list[Hit]:
         """The hard faults that together left a leader no quorum, the one that cost it the most voters first."""
+        if self.run.replication:  # its quorum is that of the store
+            cuts = (hit for decider in self.run.deciders for hit in self._hard_between(leader, decider, since, until))
+            return list({hit.fault.id: hit for hit in cuts}.values())
         by_voter = {
             voter: strongest(self._hard_between(leader, voter, since, until), since, until)
             for voter in self.timeline.voters_at(until)

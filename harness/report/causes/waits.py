@@ -151,7 +151,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
         wait.overdue_line(),
         *known[:1],
         start,
-        _ending(group, violation, until, _op_near(proof, until)),
+        ending(group, violation, until, _op_near(proof, until)),
         *known[1:],
     ]
     why = wait.why(healed)
@@ -211,7 +211,7 @@ def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     lines = [
         wait.overdue_line(),
         *starts[:1],
-        _ending(group, violation, until, _op_near(proof, until)),
+        ending(group, violation, until, _op_near(proof, until)),
         *[line for line in departures if line is not None][:1],
         *starts[1:],
     ]
@@ -234,7 +234,7 @@ def _beside_removed(group: Group, violation: Violation, proof: list[Op], removal
     lines[2:] = [
         StoryLine(first.time, f"{host} is no member, but campaigns up to {epoch}", first.op, host),
         *(departure_line(group, server, violation.time) for server in cause.servers[:1]),
-        _ending(group, violation, until, _op_near(proof, until)),
+        ending(group, violation, until, _op_near(proof, until)),
     ]
     why = f"{host} had been removed, but went on campaigning, and kept a healthy majority from having a {words.leader}"
     return Diagnosis(why, lines, (since, until), servers=[host, *cause.servers])
@@ -249,7 +249,7 @@ def _op_near(proof: list[Op], time: int) -> int | None:
     return nearest.index if abs(nearest.time - time) <= SLACK_NS else None
 
 
-def _ending(group: Group, violation: Violation, until: int, op: int | None) -> StoryLine:
+def ending(group: Group, violation: Violation, until: int, op: int | None) -> StoryLine:
     """The end of a wait is often no recovery: the majority changed, or the run was over."""
     outcome = f"{_cut_short(group, until)}, still without a common {group.words.leader}"
     if "recovered_s" in violation.numbers:
@@ -279,12 +279,12 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
     outcome = f"{host} steps down{quote(end)}" if stepped_down else f"{_cut_short(group, until)}; {host} still leads"
     if end is not None and not end.is_report and end.time <= until + SLACK_NS and not group.is_over(end.time):
         outcome = f"{host} goes down without having stepped down"
-    ending = StoryLine(until, f"After {duration(until - since)}, {outcome}", _op_near(proof, until), host)
+    last = StoryLine(until, f"After {duration(until - since)}, {outcome}", _op_near(proof, until), host)
     rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]
     lines = [
         overdue,
         *(cuts or [start]),
-        ending,
+        last,
         elected_line(group, rivals[0], f", while {host} still leads") if rivals else None,
         elected_line(group, leadership) if leadership else None,
     ]

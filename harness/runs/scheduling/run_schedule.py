@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from onethrone.checker import catalog
 from onethrone.checker.plural import plural
-from onethrone.checker.schema import CLIENT_TIMEOUT_S, RunOp
+from onethrone.checker.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
@@ -554,6 +554,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     profiles = [release.profile() for release in (system, *upgrades)]
     profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
     own_bounds = {name: bound_s for name, bound_s in bounds.items() if bound_s}
+    own_bounds |= {name: limit for name in LIMITS if (limit := getattr(plan.bounds, name)) is not None}
     value = run_value(plan.name, plan.seed, system, ensemble, own_bounds, profile=profile)
     sids = {host: node.sid for host, node in ensemble.nodes.items()}
     value["ensemble"] |= services.service_entries(system, sids, list(service_hosts(plan, system).values()))

@@ -2,6 +2,8 @@
 
 A promise that the file does not claim is reported, and not judged.  A presumed one (`no-crash`) is judged unless the
 file gives it as "reported".  A file may claim a promise only if its other tables provide what the checker needs.
+
+With `[replication]`, two claims may be limits: `durability = 100` (writes) or `"5s"`, and `unique-leader = "10s"`.
 """
 
 from __future__ import annotations
@@ -12,11 +14,12 @@ from collections.abc import Iterator
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.interface import Need, Promise
+from onethrone.checker.schema import BOUND_MAX_S, LIMITS
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.interface import PromiseClaim
 from onethrone.harness.systems.toml_system import patterns
-from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.harness.systems.toml_system.tables import SystemFile, claimed_s
 
 UNCLAIMED_ROUNDS = 3
 """The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
@@ -51,9 +54,19 @@ def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
     return PromiseClaim(promise, "within", bound_s, formula)
 
 
+def limits_of(file: SystemFile) -> dict[str, float]:
+    """The claims that are limits, by their names in `checker.schema.Bounds`."""
+    if file.replication is None and not file.compose:
+        return {}
+    loss, overlap_s = file.claims.get("durability"), claimed_s(file.claims.get("unique-leader"))
+    limits = {"lost_writes": loss} if type(loss) is int else {"lost_writes_s": claimed_s(loss)}
+    limits["two_primaries_s"] = overlap_s
+    return {name: limit for name, limit in limits.items() if limit is not None and 0 <= limit <= BOUND_MAX_S}
+
+
 def problems(file: SystemFile) -> Iterator[Problem]:
     """What is wrong with the claims."""
-    claimable = _claimable()
+    claimable, limited = _claimable(), {LIMITS[name] for name in limits_of(file)}
     for name, claim in file.claims.items():
         if (whole := catalog.claimed_as(name)) != name:
             yield Problem("claims", name, f"is claimed with {whole}; leave it out, and list exceptions in known_limits")
@@ -63,8 +76,9 @@ def problems(file: SystemFile) -> Iterator[Problem]:
             yield Problem("claims", name, f"there is no such promise{toml.did_you_mean(name, claimable)}")
         elif claimable[name].bound and not 0 < (file.bound_s(name) or 0) <= 86_400:
             yield Problem("claims", name, f'needs the longest time that it may take, as in "10s", not {claim!r}')
-        elif not claimable[name].bound and claim not in (words := _WORDS.get(name, ("always",))):
-            yield Problem("claims", name, f"needs {' or '.join(map(json.dumps, words))}, not {claim!r}")
+        elif not (claimable[name].bound or name in limited or claim in (words := _WORDS.get(name, ("always",)))):
+            limit = ', or with [replication] a limit such as "5s"' if name in LIMITS.values() else ""
+            yield Problem("claims", name, f"needs {' or '.join(map(json.dumps, words))}{limit}, not {claim!r}")
     for name, promise in claimable.items():
         if name in file.claims:
             yield from (Problem("claims", name, why) for why in _unmet_needs(file, promise))
@@ -92,7 +106,10 @@ def _unmet_needs(file: SystemFile, promise: Promise) -> list[str]:
     has_epochs = any(patterns.captures(source, "epoch") for source in file.sources("leads", "no_leader", "epoch"))
     has_votes = bool(file.sources("votes"))
     requirements: dict[Need, tuple[bool, str]] = {
-        "epochs": (has_epochs, "needs a group epoch in [patterns] leads, to show what a server leads"),
+        "epochs": (
+            has_epochs or file.replication is not None,  # writes prove two primaries
+            "needs a group epoch in [patterns] leads, to show what a server leads",
+        ),
         "restarts": (has_epochs, "needs a group epoch in [patterns], to show which epoch a server is in"),
         "votes": (has_votes, "needs [patterns] votes, to show them"),
         "disk": (

@@ -233,6 +233,7 @@ class TomlSystem:
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             known_limits=file.known_limits,
             replication=self._replication(),
+            limits=claims.limits_of(file),
             services=() if self._attached else list(self._services()),
             settings=settings,
             ports=tuple(ports),

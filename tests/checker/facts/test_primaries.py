@@ -70,9 +70,9 @@ def test_a_dead_primary_must_be_replaced_if_deciders_reach_a_fit_replica(
 @pytest.mark.parametrize(
     ("replication", "cause"),
     [
-        ({"quorum": 4}, "it takes 4 deciders, and there are only 3"),
+        ({"quorum": 4}, "a quorum of 4 with only 3 deciders"),
         ({"ineligible": ["n2"]}, "no replica may be promoted"),
-        ({"deciders": ["n1", "n2"]}, "it takes 2 deciders, and there are only 1"),
+        ({"deciders": ["n1", "n2"]}, "a quorum of 2 with only 1 decider"),
     ],
 )
 def test_settings_that_rule_out_every_failover_are_a_violation(
@@ -80,8 +80,7 @@ def test_settings_that_rule_out_every_failover_are_a_violation(
 ) -> None:
     story = PrimaryStory(**replication)
     story.kill("n1", 10)
-    (violation,) = story.finish().check(tmp_path).violations
-    assert cause in violation.message
+    assert cause in story.finish().check(tmp_path).headline
 
 
 @pytest.mark.parametrize(

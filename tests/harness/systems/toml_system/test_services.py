@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.schema import Replication
+from onethrone.checker.schema import LIMITS, Replication
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
-from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
+from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec, System
 from onethrone.harness.systems.toml_system.system import COMMANDS, load_class
 
@@ -97,3 +98,36 @@ def test_mistakes_are_refused(tmp_path: Path, text: str, message: str) -> None:
 def test_two_servers_are_enough_only_with_replication(tmp_path: Path, table: str, hosts: int, refused: bool) -> None:
     plan = Plan(system=str(written(tmp_path, SERVERS + SERVICES + table)), hosts=HostsPlan(make=f"lab:{hosts}"))
     assert any("needs at least" in str(problem.message) for problem in checks.problems(plan)) == refused
+
+
+CLIENTS = 'clients = { command = "python3 client.py" }\n'
+
+
+@pytest.mark.parametrize(
+    ("claim", "key", "limits", "judged"),
+    [
+        ("", None, {}, []),
+        ("durability = 100", None, {"lost_writes": 100}, ["durability"]),
+        ('durability = "5s"', None, {"lost_writes_s": 5}, ["durability"]),
+        ('unique-leader = "always"', None, {}, ["unique-leader"]),
+        ('unique-leader = "1m"', None, {"two_primaries_s": 60}, ["unique-leader"]),
+        ("", "lost_writes", {"lost_writes": 0}, ["durability"]),
+        ('unique-leader = "1m"', "two_primaries_s", {"two_primaries_s": 0}, ["unique-leader"]),
+    ],
+)
+def test_a_limit_in_the_file_or_the_plan_claims_its_promise(
+    claim: str, key: str | None, limits: dict[str, int], judged: list[str], tmp_path: Path
+) -> None:
+    path = written(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}{REPLICATION}[claims]\n{claim}")
+    plan = Plan(system=str(path), hosts=HostsPlan(make="lab:2"))
+    plan = plan.with_key(f"bounds.{key}", 0) if key else plan
+    run = run_op_value(checks.check(plan, "plan"), system_of(plan), ensemble_of(plan))
+    assert {name: limit for name, limit in run["bounds"].items() if name in LIMITS} == limits
+    assert sorted(set(LIMITS.values()).difference(run["unjudged"])) == judged
+
+
+def test_only_a_primary_has_limits(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"durability.*with \[replication\] a limit"):
+        create(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}[claims]\ndurability = 100")
+    with pytest.raises(UsageError, match=r"lost_writes.*is a limit for a primary"):
+        checks.check(Plan(hosts=HostsPlan(make="lab:3")).with_key("bounds.lost_writes", 5), "plan")

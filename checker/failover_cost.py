@@ -1,0 +1,210 @@
+"""What the failovers of a primary cost: lost writes, and time with two primaries (docs/judging.md, "Primaries").
+
+The model.  Asynchronous replication may lose writes, and a primary that is not fenced may go on taking them.  So both
+are measured in every run with `replication`.  `durability` and `unique-leader` convict only if they are claimed, and
+only beyond the limits in `schema.Bounds`.
+
+The rules:
+
+1.  An acknowledged write is *lost* if a final read of the primary lacks it.  Without such a read, nothing is counted.
+    What a replica lacks is a matter of `catch-up`.
+2.  Lost writes are in one *window* while they follow each other within twice the clients' timeout.
+3.  A server is a second primary if it acknowledges a write that was invoked after the new primary had acknowledged one.
+    It must have led without a break since that one was invoked, so no new promotion explains it.  Epochs prove nothing.
+
+    n1 acknowledges    1  2 | 3  4  5  6  7            3 to 7 are lost, in one window
+    n2 acknowledges         |       8  9  10  11       6 and 7 prove two primaries, from 8 to 7
+                           cut   promotion
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.facts import replicas, values, writes
+from onethrone.checker.facts.fact import EFFECTS
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import format_duration, seconds
+from onethrone.checker.schema import Bound, Count, Replication
+
+
+class Window(NamedTuple):
+    """The `acknowledgements` of lost writes, in order, from `since` when the first was invoked, in ns."""
+
+    since: int
+    acknowledgements: list[Op]
+
+    @property
+    def length_s(self) -> float:
+        """For how long clients were told of writes that did not last."""
+        return seconds(self.acknowledgements[-1].time - self.since)
+
+
+class Split(NamedTuple):
+    """The first acknowledgement of a `new` primary, and the later ones of the `old` primary."""
+
+    new: Op
+    old: list[Op]
+
+    @property
+    def length_s(self) -> float:
+        """For how long both took writes."""
+        return seconds(self.old[-1].time - self.new.time)
+
+
+@derived
+def primary_reads(table: Table) -> list[values.Listing]:
+    """Returns the final reads that the primary answered while it led."""
+    return [
+        read
+        for read in values.final_reads(table)
+        if read.answer.type == "ok" and read.answer.server == replicas.primaries(table).at(read.invoke.time)
+        if read.invoke.time in table.when("leads", of=read.answer.server).may
+    ]
+
+
+def is_counted(table: Table) -> bool:
+    """Whether the primary was read after the last fault."""
+    last = {read.answer.index for reads in values.last_reads(table).values() for read in reads}
+    return any(read.answer.index in last for read in primary_reads(table))
+
+
+@derived
+def losses(table: Table) -> list[values.Loss]:
+    """Applies rule 1."""
+    reads = {read.answer.index for read in primary_reads(table)}
+    return [loss for loss in values.losses(table) if loss.read.index in reads]
+
+
+def windows(table: Table, lost: Collection[int]) -> list[Window]:
+    """Applies rule 2."""
+    known, found = values.of(table), list[Window]()
+    for ok in sorted((known.acknowledged[value] for value in lost), key=lambda op: op.index):
+        if not found or ok.time - found[-1].acknowledgements[-1].time > 2 * table.run.client_timeout_ns:
+            found.append(Window(known.tried[ok.value].time, []))
+        found[-1].acknowledgements.append(ok)
+    return found
+
+
+def has_diverged(table: Table, lost: Collection[int]) -> bool:
+    """Whether the last read of some server has one of these writes."""
+    lists = (reads[-1].values for reads in values.last_reads(table).values())
+    return any(listed & values.as_ranges(lost) for listed in lists)
+
+
+@derived
+def splits(table: Table) -> list[Split]:
+    """Applies rule 3."""
+    return [
+        split
+        for since, until, primary in replicas.primaries(table)
+        for host in table.run.voters
+        if primary not in ("", host)
+        for span in table.when("leads", of=host).sure.within(since, until)
+        for split in _split(table, primary, host, *span)
+    ]
+
+
+def _split(table: Table, primary: str, host: str, since: int, until: int) -> Iterator[Split]:
+    leads_again_at = table.when("leads", of=host).may.first_from(_gap_after(table, host, until))
+    answered = [(invoke, ok) for invoke, ok in writes.attempts(table, since, until) if ok and ok.type == "ok"]
+    if new := min((ok for _, ok in answered if ok.server == primary), key=lambda op: op.index, default=None):
+        old = [ok for invoke, ok in answered if ok.server == host and invoke.index > new.index]
+        if old := sorted((ok for ok in old if ok.time < leads_again_at), key=lambda op: op.index):
+            yield Split(new, old)
+
+
+def _gap_after(table: Table, host: str, time: int) -> int:
+    gaps = table.when("leads", of=host).may.gaps(time, FOREVER)
+    return gaps[0][0] if gaps else FOREVER
+
+
+class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The figures of one run, or of many.  Counts add up, and times are the longest."""
+
+    settings: Replication
+    acknowledged: Count = 0
+    lost: Count = 0
+    """Of the `acknowledged` writes, in the runs in which the primary was read at the end."""
+    uncounted: Count = 0
+    """The number of other runs with writes."""
+    windows: Count = 0
+    window_s: Bound = 0.0
+    diverged: bool = False
+    """Whether another server still has some of the lost writes."""
+    splits: Count = 0
+    two_primaries_s: Bound = 0.0
+    not_rejoined: tuple[str, ...] = ()
+    """The members that may have diverged, and had not rejoined after full recovery."""
+
+    @classmethod
+    def of(cls, table: Table) -> FailoverCost | None:
+        """Measures a run; None unless it has `replication`."""
+        if (settings := table.run.replication) is None:
+            return None
+        acknowledged, lost = values.of(table).acknowledged, {one for loss in losses(table) for one in loss.values}
+        lengths_s, is_known = [window.length_s for window in windows(table, lost)], bool(lost) or is_counted(table)
+        healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
+        return cls(
+            settings,
+            acknowledged=len(acknowledged) if is_known else 0,
+            lost=len(lost),
+            uncounted=int(bool(acknowledged) and not is_counted(table)),
+            windows=len(lengths_s),
+            window_s=max(lengths_s, default=0.0),
+            diverged=has_diverged(table, lost),
+            splits=len(splits(table)),
+            two_primaries_s=max((split.length_s for split in splits(table)), default=0.0),
+            not_rejoined=tuple(host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end)),
+        )
+
+    def __add__(self, other: FailoverCost | None) -> FailoverCost:
+        if other is None:
+            return self
+        counts = ("acknowledged", "lost", "uncounted", "windows", "splits")
+        fields = {name: getattr(self, name) + getattr(other, name) for name in counts}
+        fields |= {name: max(getattr(self, name), getattr(other, name)) for name in ("window_s", "two_primaries_s")}
+        hosts = tuple(sorted({*self.not_rejoined, *other.not_rejoined}))
+        return FailoverCost(self.settings, diverged=self.diverged or other.diverged, not_rejoined=hosts, **fields)
+
+    def describe(self, convicted: Collection[str] = ()) -> str:
+        """Returns sentences for a headline, less those that the violations with these codes say already.
+
+        >>> FailoverCost(Replication(loss_setting="WAIT"), 900, 102, windows=1, window_s=8.2).describe()
+        'Lost 102 of 900 acknowledged writes, over 8.20 s (WAIT would limit that).'
+        """
+        settings, sentences = self.settings, []
+        if self.lost and "lost-write" not in convicted:
+            loss = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
+            sentences.append(loss + advice(settings.loss_setting))
+        if self.uncounted:
+            runs = f" in {plural(self.uncounted, 'run')}" if self.acknowledged else ""
+            sentences.append(f"Lost writes could not be counted{runs}, since no primary answered the final read")
+        elif self.acknowledged and not self.lost:
+            sentences.append(f"None of {plural(self.acknowledged, 'acknowledged write')} was lost")
+        if self.splits and "two-primaries" not in convicted:
+            length = f"{f'{self.splits:,} times, for up to' if self.splits > 1 else 'for'}"
+            split = f"Two primaries took writes {length} {format_duration(self.two_primaries_s)}"
+            sentences.append(split + advice(settings.fencing_setting))
+        if self.not_rejoined:
+            remedy = f" ({settings.rewind_setting} would allow that)" if settings.rewind_setting else ""
+            sentences.append(f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover{remedy}")
+        return " ".join(f"{sentence}." for sentence in sentences)
+
+
+def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> str:
+    """Returns a sentence on lost writes, without its period."""
+    verb = "The servers diverged; the primary lacks" if diverged else "Lost"
+    length = f"{f'in {windows:,} windows of up to' if windows > 1 else 'over'} {format_duration(window_s)}"
+    return f"{verb} {lost:,} of {plural(acknowledged, 'acknowledged write')}, {length}"
+
+
+def advice(setting: str) -> str:
+    """Returns the words, after a space, that name a setting which would limit the damage; or nothing."""
+    return f" ({setting} would limit that)" if setting else ""

@@ -1,0 +1,147 @@
+"""Lost writes and two primaries are measured, and convict only under a claim (docs/judging.md, "Primaries")."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.report.outputs.page import write_report
+from onethrone.harness.report.story import story_of
+from tests.checker.primary_story import BOUNDS, PrimaryStory
+from tests.checker.story import cut
+
+UNCLAIMED = ["durability", "unique-leader", "epochs", "evidence"]
+KEPT = [[1, 9], [115, 161]]
+
+
+def claiming(promise: str, **limits: float) -> dict[str, Any]:
+    return {"unjudged": [name for name in UNCLAIMED if name != promise], "bounds": BOUNDS | limits}
+
+
+def split_brain(run: dict[str, Any] | None = None, until: int = 30, **replication: Any) -> PrimaryStory:
+    """n1 is cut off at 10 s, and takes the writes from 10 on.  n2 takes those from 115 on, beginning at 15 s."""
+    story = PrimaryStory(run=run, loss_setting="min-replicas", fencing_setting="watchdog", **replication)
+    story.writes("n1", 1, 1, until)
+    story.hit(cut("n1", "n2 d1 d2 d3"), 10, 30)
+    story.promote("n2", 14)
+    story.writes("n2", 115, 15, 62)
+    story.idles("n1", 31)
+    if replication.get("rewinds", True):
+        story.streams("n1", "n2", 32)
+    return story
+
+
+def test_both_stand_in_a_valid_headline(tmp_path: Path) -> None:
+    verdict = split_brain().finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    assert verdict.headline == (
+        "Valid: onethrone broke no promise in 1 failover. Lost 20 of 76 acknowledged writes, over 19.01 s "
+        "(min-replicas would limit that). Two primaries took writes for 14.00 s (watchdog would limit that)."
+    )
+    assert verdict.summary.startswith(verdict.headline)
+    assert not {"durability", "unique-leader", "epochs"} & verdict.untestable.promises.keys()
+
+
+@pytest.mark.parametrize(
+    ("run", "codes"),
+    [
+        (claiming("durability"), ["lost-write"]),
+        (claiming("durability", lost_writes=20), []),
+        (claiming("durability", lost_writes=19), ["lost-write"]),
+        (claiming("durability", lost_writes_s=20), []),
+        (claiming("durability", lost_writes=20, lost_writes_s=19), ["lost-write"]),
+        (claiming("unique-leader"), ["two-primaries"]),
+        (claiming("unique-leader", two_primaries_s=14), []),
+        (claiming("unique-leader", two_primaries_s=13), ["two-primaries"]),
+    ],
+)
+def test_a_claim_convicts_beyond_its_limit(run: dict[str, Any], codes: list[str], tmp_path: Path) -> None:
+    story = split_brain(run).finish(n1=KEPT, n2=KEPT)
+    verdict = story.check(tmp_path)
+    assert ([violation.code for violation in verdict.violations], verdict.valid) == (codes, not codes)
+    assert [verdict.headline.count(text) for text in ("Lost 20 of 76", "Two primaries took")] == [1, 1]
+    assert "was lost" not in verdict.summary + verdict.unharmed
+    page = write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
+    assert "Lost 20 of 76" in page
+    assert "Two primaries took" in page
+    if codes:
+        told = str(story_of(story.ops, verdict))
+        assert "n1 went on acknowledging writes after n2 had taken over" in told
+        assert "No fault is implicated" not in told
+
+
+def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path: Path) -> None:
+    story = split_brain(rewinds=False, rewind_setting="use_pg_rewind").finish(n1=[[1, 29]], n2=KEPT)
+    verdict = story.check(tmp_path)
+    assert verdict.valid is True
+    assert "The servers diverged; the primary lacks 20 of 76" in verdict.headline
+    assert "n1 did not rejoin after a failover (use_pg_rewind" in verdict.headline
+
+
+@pytest.mark.parametrize(("run", "valid"), [(None, True), (claiming("durability"), "unknown")])
+def test_without_a_read_of_the_primary_nothing_is_counted(run: Any, valid: Any, tmp_path: Path) -> None:
+    verdict = split_brain(run).finish(n1=[[1, 29], [115, 161]]).check(tmp_path)
+    assert verdict.valid == valid
+    assert "could not be counted" in verdict.headline
+
+
+def test_a_replica_that_lacks_writes_has_lost_none_but_has_not_caught_up(tmp_path: Path) -> None:
+    story = split_brain(claiming("durability"), until=10)
+    story.read(1, "n1", 40, found=True)
+    verdict = story.finish(n1=[[1, 9]], n2=KEPT).check(tmp_path)
+    assert [reason.promise for reason in verdict.unknown] == ["catch-up"]
+    assert "None of 56 acknowledged writes was lost" in verdict.headline
+
+
+def test_writes_through_a_proxy_count_for_loss_and_prove_no_second_primary(tmp_path: Path) -> None:
+    story = split_brain(claiming("unique-leader"), until=10)
+    story.writes(None, 10, 10, 30)
+    verdict = story.finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    assert (verdict.valid, "Lost 20 of 76" in verdict.headline) == (True, True)
+
+
+@pytest.mark.parametrize(("invoked_at", "broken"), [(15.255, []), (15.265, ["unique-leader"])])
+def test_a_write_that_was_in_flight_proves_nothing(invoked_at: float, broken: list[str], tmp_path: Path) -> None:
+    story = split_brain(claiming("unique-leader"), until=10)
+    story.create(10, invoked_at, server="n1")
+    assert story.finish(n1=KEPT, n2=KEPT).check(tmp_path).broken == broken
+
+
+def test_a_new_promotion_explains_a_write_even_if_it_is_reported_late(tmp_path: Path) -> None:
+    story = split_brain(claiming("unique-leader"), until=10)
+    story.kill("n2", 63)
+    story.writes("n1", 200, 65, 75)
+    story.promote("n1", 69)
+    assert story.finish(75).check(tmp_path).broken == []
+
+
+def test_an_old_primary_that_restarts_as_one_is_a_second_primary(tmp_path: Path) -> None:
+    story = PrimaryStory(run=claiming("unique-leader"))
+    story.kill("n1", 10, 20)
+    story.promote("n2", 14)
+    story.writes("n2", 115, 15, 62)
+    story.promote("n1", 20.2)
+    story.writes("n1", 1, 21, 26)
+    story.streams("n1", "n2", 26)
+    (violation,) = story.finish().check(tmp_path).violations
+    assert (violation.code, violation.numbers["writes"]) == ("two-primaries", 5)
+
+
+def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
+    story = PrimaryStory(run=claiming("durability"))
+    story.writes("n1", 1, 1, 10)
+    story.kill("n1", 10, 11)
+    story.promote("n1", 11.2)
+    story.writes("n1", 12, 12, 62)
+    verdict = story.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
+    assert "n1 came back without writes" in str(story_of(story.ops, verdict))
+
+
+def test_the_costs_of_runs_add_up(tmp_path: Path) -> None:
+    lossy, unread = (split_brain().finish(**lists).check(tmp_path).failover_cost for lists in ({"n2": KEPT}, {}))
+    assert lossy is not None
+    text = (lossy + lossy + unread).describe()
+    assert "Lost 40 of 152 acknowledged writes, in 2 windows of up to 19.01 s" in text
+    assert "could not be counted in 1 run" in text
+    assert "3 times, for up to 14.00 s" in text
