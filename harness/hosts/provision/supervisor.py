@@ -71,6 +71,7 @@ OWN_NAMES = (
     "shared",
     "keys",
     "known_hosts",
+    "names.json",
     "ssh_config.new",
     "ssh_config",
     "lab.log",
