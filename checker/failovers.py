@@ -7,7 +7,8 @@ The rules:
 1.  Among servers, a fault takes the leader away if it leaves the leader in no healthy majority.  The failover is
     complete when such a majority has another leader.  `checker.leases.figures` has the rule for a lease.
 2.  A leader that comes back, crashes by itself, is asked to step down or is removed makes no failover.
-3.  A failover counts only if `convergence` or `takeover` is judged, since no bound applies otherwise.
+3.  A failover counts only if `convergence` or `takeover` is judged, since no bound applies otherwise.  Nor does the
+    promotion of a replica that was not due.
 4.  Without a failover, a run with `default_faults` is unknown.  Any other run says so in its headline.
 
 Example: n1 leads, and is killed.  If n2 leads next, that is a failover.  If n1 restarts and leads again, it is none.
@@ -47,8 +48,16 @@ def among_servers(table: Table) -> int:
                 time = settled.first_from(fault.started.time)
                 deposed[time] = deposed.get(time) or before
     return sum(
-        bool(old and healthy_leaders.at(time) - old) for time, old in deposed.items() if time < table.shutdown_at
+        bool(old and healthy_leaders.at(time) - old) and _was_due(table, time)
+        for time, old in deposed.items()
+        if time < table.shutdown_at
     )
+
+
+def _was_due(table: Table, time: int) -> bool:
+    """Whether a bound ran until the last promotion before this time.  None does for a stale replica."""
+    promotions = [since for _, extent in table.rows("primary") for since, _ in extent.sure if since <= time]
+    return not promotions or conditions(table, "sure").at(max(promotions) - 1).expected is not None
 
 
 def _promise(run: RunOp) -> str:

@@ -195,9 +195,7 @@ class ConvergenceWatch(Watch):
         live = self._live
         is_unnoticed = live.elected_at < live.fault_started_at
         share = DETECTED if is_unnoticed or live.phase == "everyone" else STABLE
-        settle_s = live.run.replication.settle_s if live.run and live.run.replication else 0
-        is_settled = now_ns - live.joined_at >= settle_s * 1e9
-        return is_settled and now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
+        return now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         if self._is_too_early(run, now_ns):
@@ -210,9 +208,8 @@ class ConvergenceWatch(Watch):
         if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
             duties.append((table.written, duty))
         boots = [boot.after(round(PAST_BOUND * run.boot_ns)) for group in groups for boot in _boots(group)]
-        if any(clock_runs(group, duty, now_ns) for group, duty in duties) or now_ns < max(
-            [_may_rejoin_until(table), *boots]
-        ):
+        is_joining = now_ns < max([_replicas_settle_at(table), *boots])
+        if is_joining or any(clock_runs(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
             return BOUND if duties or boots or is_changing else CONVERGED
@@ -330,11 +327,12 @@ def _boots(table: Table) -> list[Intervals]:
 
 
 @derived
-def _may_rejoin_until(table: Table) -> int:
-    """Until when a member that may have diverged gets to show that it has not.  It gets one bound without a fault."""
+def _replicas_settle_at(table: Table) -> int:
+    """Applies rule 5.  A member gets one bound without a fault to show that it has not diverged."""
+    caught_up = [since for _, extent in table.rows("caught-up") for since, _ in extent.may.overlapping(LAST, FOREVER)]
     spans = (Intervals(extent.may.overlapping(LAST, FOREVER)) for _, extent in table.rows("diverged"))
     free = [times - table.when(*EFFECTS).may for times in spans]
-    return max((times.after(table.run.convergence_ns) for times in free if LAST in times), default=0)
+    return max([0, *caught_up, *(times.after(table.run.convergence_ns) for times in free if LAST in times)])
 
 
 @derived

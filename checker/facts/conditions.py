@@ -227,6 +227,7 @@ class PrimaryConditions(Conditions):
         self._replicas = self.voters - {self.primary}
         self._fit = self.healthy - self.hosts("recovering", "diverged")
         self._links = [fact for kind in ON_LINKS for fact in self._by_kind[kind]]
+        self._may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped  # it boots again
         self._needed = min(rules.deciders_needed, len(rules.deciders))
         if self.lacks_deciders:
             self._needed = min(len(rules.deciders) // 2 + 1, len(rules.deciders - {self.primary}))
@@ -260,11 +261,14 @@ class PrimaryConditions(Conditions):
         return None
 
     def _is_failover_due(self, backed: Hosts) -> bool:
-        eligible = self._replicas if self.lacks_candidates else self._replicas.difference(self.settings.ineligible)
+        if self.lacks_candidates or self.lacks_deciders:  # no state of a replica would help
+            return bool(backed) and not self._may_hold_lock
+        eligible = self._replicas.difference(self.settings.ineligible)
         successors = backed & eligible & self.hosts("caught-up")
         is_lost = self.primary in self.offline or self._is_cut_off(self.primary)
-        may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped  # it restarts in place
-        return is_lost and not may_hold_lock and bool(successors) and self.hosts("standby") & eligible <= successors
+        return (
+            is_lost and not self._may_hold_lock and bool(successors) and self.hosts("standby") & eligible <= successors
+        )
 
     def _majority(self, hosts: Hosts, contenders: Hosts) -> Majority:
         near = self._spread(self._deciding, self.rules.deciders) | contenders

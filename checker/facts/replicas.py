@@ -72,10 +72,10 @@ def primaries(table: Table) -> Timeline[str]:
 
 
 def _promotions(table: Table, host: str) -> Iterator[int]:
-    following, stopped = (table.when(kind, of=host).recorded for kind in ("follows", "stopped"))
+    follows, assumed, stopped = (table.when(kind, of=host).recorded for kind in ("follows", "assumed", "stopped"))
     for since, until in table.when("leads", of=host).recorded.gaps(-FOREVER, FOREVER):
         started_at = max([since, *(end for _, end in stopped.overlapping(since, until))])
-        if until < FOREVER and following.overlapping(started_at, until):
+        if until < FOREVER and (follows - assumed).overlapping(started_at, until):
             yield until
 
 
@@ -98,12 +98,14 @@ def _bad_link(table: Table, host: str, other: str, *kinds: str) -> Intervals:
 
 @derived
 def _following(table: Table, host: str, primary: str) -> Intervals:
-    return union(
+    """A server that answers no poll is assumed to follow, which shows nothing."""
+    reported = union(
         following.recorded & leading.recorded
         for leads, leading in table.rows("leads")
         for follows, following in table.rows("follows")
         if (follows.host, leads.host) == (host, primary) and is_following(follows, leads)
     )
+    return reported - table.when("assumed", of=host).recorded
 
 
 @derived
@@ -111,9 +113,9 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     """When a member is `caught-up` and a `standby`, if the other is the primary."""
     following, lost = _following(table, host, primary), _lost(table, primary)
     impaired = table.when(*IMPAIRING, of=host).may
-    hindered = impaired | _bad_link(table, host, primary, *ON_LINKS)
     restarts = () if settings.holds_lock else table.when("down", of=frozenset(table.run.deciders) - {primary}).may
     setbacks = impaired | Intervals((until, until + 1) for _, until in restarts if until < FOREVER)
+    hindered = setbacks | _bad_link(table, host, primary, *ON_LINKS)
     caught_up: list[Span] = []
     for since, until in following - hindered:
         if (settled_at := since + round(settings.settle_s * 1e9)) < until:

@@ -534,6 +534,7 @@ class Phases:
                 self.deployment.installation.stage(release)
             self.start_servers()
             self.deployment.order.end_setup(self.recorder, self.run_op)
+            self.let_replicas_settle()
             self.deployment.faults.sync_data(
                 list(filter(self.monitor.members.is_member, self.names)), self.plan.time.start_s
             )
@@ -689,6 +690,12 @@ class Phases:
         patience_s = min(JOIN_ROUNDS * self.system.profile().timing.detect_s, self.start_s)
         if not self.monitor.wait(lambda monitor: monitor.converged(self.servers), patience_s):
             self.progress.log(f"beginning without a common leader: {self.monitor.describe(self.servers)}")
+
+    def let_replicas_settle(self) -> None:
+        """No failover is due before the deciders know the replicas, so an earlier fault would test nothing."""
+        if self.run_op.replication and (settle_s := self.run_op.replication.settle_s):
+            self.progress.log(f"waiting {settle_s:g} s, until the replicas can be promoted")
+            self.monitor.wait(lambda _: False, settle_s)
 
     def claims_convergence(self) -> bool:
         claims = self.system.profile().claims

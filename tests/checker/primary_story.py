@@ -8,7 +8,7 @@ from tests.checker.story import Story
 
 BOUNDS = {"convergence_s": 10, "stepping_down_s": 5, "detection_s": 1}
 DECIDERS = ["d1", "d2", "d3"]
-LOCK = {"holds_lock": True}
+LOCK: dict[str, Any] = {"holds_lock": True}
 
 
 class PrimaryStory(Story):

@@ -76,6 +76,9 @@ def elections_of(timeline: Timeline, table: Table) -> list[Election]:
     leaderships = [
         leadership for leadership in timeline.leaderships_of(timeline.group) if leadership.since < group.shutdown
     ]
+    if table.run.replication:  # an old primary that returns as one wins nothing
+        reigns = {host: table.when("primary", of=host).sure for host in table.run.ensemble}
+        leaderships = [one for one in leaderships if reigns[one.host].overlapping(one.since, timeline.until(one))]
     pairs = pairwise([None, *leaderships, None])
     return [election for old, new in pairs if (election := group.election(old, new))]
 

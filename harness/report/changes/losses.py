@@ -4,7 +4,7 @@ The cause of a loss is the first of these that fits:
 
 1.  A fault that was in force between the loss and its detection, and that is enough by itself: it took the leader down,
     paused it, asked it to step down, or left it without a quorum.  Of several, one that took it down as it fell, or
-    else the one that began first.
+    else the one that began first.  A primary's quorum is that of its deciders.
 2.  The leader was removed from the members.  Or else its process ended, although no fault took it down.
 3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it (inferred).
 4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.  That server
@@ -155,7 +155,7 @@ class LossFinder:
             if not takers and ended_by.time < self._timeline.shutdown:
                 faults = (impact.fault for impact in impacts if leadership.host in impact.fault.affected("disk"))
                 return loss._replace(cause="crashed", fault=next(faults, None))
-        challenge = self._challenge(leadership, time, end)
+        challenge = None if self._run.replication else self._challenge(leadership, time, end)
         for impact, cause in by_faults:
             long_enough = cause.cause == "transferred" or 2 * (impact.until - impact.since) >= self._timeout_ns
             if long_enough and not (challenge and challenge.since < impact.since):
@@ -181,6 +181,12 @@ class LossFinder:
         if leader in impact.asked:
             return loss._replace(cause="transferred", fault=fault)
         at = min(max(loss.time, impact.since), impact.until)
+        if self._run.replication:
+            return self._by_deciders(loss, impact, [other for other in impacts if other.since <= at <= other.until])
+        return self._by_voters(loss, impact, impacts, at)
+
+    def _by_voters(self, loss: Loss, impact: Impact, impacts: Sequence[Impact], at: int) -> Loss | None:
+        leader, fault = loss.leadership.host, impact.fault
         hit = {host for host in self._voters_at(at) if impact.keeps_from(leader, host)}
         if not hit:
             return None
@@ -197,6 +203,19 @@ class LossFinder:
         cut_off = impact.cut and not self._is_quorum_without(hit, at)
         servers = self._in_order(hit if cut_off else lost | hit)
         return loss._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
+
+    def _by_deciders(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
+        """The same for a primary, which needs no replica.  Sentinels that are down depose nobody."""
+        leader, run, fault = loss.leadership.host, self._run, impact.fault
+        assert run.replication is not None
+        if leader in fault.affected("program") and fault.parameters.get("process") == run.replication.agent:
+            return loss._replace(cause="paused", fault=fault)
+        cut = {host for host in run.deciders if any((leader, host) in other.cut for other in impacts)}
+        if any((leader, host) in impact.cut for host in cut) and 2 * len(cut) > len(run.deciders):
+            return loss._replace(cause="cut-off", fault=fault, servers=self._in_order(cut))
+        lost = {host for host in run.deciders if any(other.keeps_from(leader, host) for other in impacts)}
+        is_enough = any(impact.keeps_from(leader, host) for host in lost) and 2 * len(lost) >= len(run.deciders)
+        return loss._replace(cause="store-lost", fault=fault) if is_enough and run.replication.holds_lock else None
 
     def _challenge(self, leadership: Leadership, time: int, end: int) -> _Challenge | None:
         """The server whose higher epoch reached the leader or its followers."""
@@ -255,10 +274,11 @@ class LossFinder:
         kept = {host for host in self._voters_at(time) if any(impact.keeps_from(leader, host) for impact in impacts)}
         absent = (kept | self._not_running(time)) - {leader}
         left = self._in_order(self._not_following(loss.leadership, time) - absent)
-        loss = loss._replace(fault=self._suspect([leader, *left], time))
+        loss = loss._replace(fault=self._suspect([leader, *left, *self._run.deciders], time))
         if noticed is not None and noticed.host == leader and noticed.time == time:
             return loss._replace(cause="resigned")
-        if self._is_quorum_without({*absent, *left}, time) or (left and noticed is None):  # it may report no followers
+        may_report_no_followers = left and noticed is None
+        if self._run.replication or self._is_quorum_without({*absent, *left}, time) or may_report_no_followers:
             return loss
         if not left:
             return loss._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))

@@ -59,8 +59,8 @@ def limits_of(file: SystemFile) -> dict[str, float]:
     if file.replication is None and not file.compose:
         return {}
     loss, overlap_s = file.claims.get("durability"), claimed_s(file.claims.get("unique-leader"))
-    limits = {"lost_writes": loss} if type(loss) is int else {"lost_writes_s": claimed_s(loss)}
-    limits["two_primaries_s"] = overlap_s
+    count, window_s = (loss, None) if type(loss) is int else (None, claimed_s(loss))
+    limits = {"lost_writes": count, "lost_writes_s": window_s, "two_primaries_s": overlap_s}
     return {name: limit for name, limit in limits.items() if limit is not None and 0 <= limit <= BOUND_MAX_S}
 
 

@@ -7,7 +7,10 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.facts.loading import load
 from onethrone.checker.watch import CONVERGED, ConvergenceWatch
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.changes.elections import elections_of
 from tests.checker.primary_story import LOCK, PrimaryStory
 from tests.checker.story import cut
 
@@ -71,6 +74,7 @@ def test_a_dead_primary_must_be_replaced_if_deciders_reach_a_fit_replica(
     ("replication", "cause"),
     [
         ({"quorum": 4}, "a quorum of 4 with only 3 deciders"),
+        ({"quorum": 4, "settle_s": 30}, "a quorum of 4"),
         ({"ineligible": ["n2"]}, "no replica may be promoted"),
         ({"deciders": ["n1", "n2"]}, "a quorum of 2 with only 1 decider"),
     ],
@@ -178,6 +182,44 @@ def test_a_replica_may_stream_from_another(source: str, broken: list[str], tmp_p
     assert story.finish().check(tmp_path).broken == broken
 
 
+def test_a_promotion_that_was_not_due_earns_no_verdict(tmp_path: Path) -> None:
+    story = failed_over(settle_s=15)
+    story.streams("n1", "n2", 33)
+    assert [reason.code for reason in story.finish().check(tmp_path).unknown] == ["no-failover"]
+
+
+@pytest.mark.parametrize(("replication", "broken"), [({}, NOT_DUE), (LOCK, DUE)])
+def test_a_sentinel_that_restarts_has_to_find_the_replicas_again(
+    replication: dict[str, Any], broken: list[str], tmp_path: Path
+) -> None:
+    story = PrimaryStory(settle_s=4, **replication)
+    story.kill("d1", 6, 8)
+    story.kill("n1", 10)
+    assert story.finish().check(tmp_path).broken == broken
+
+
+def test_a_replica_that_answers_no_poll_has_not_caught_up(tmp_path: Path) -> None:
+    story = PrimaryStory()
+    story.add("n2", "info", "state", {"role": "FOLLOWING", "assumed": True}, at=5)
+    story.kill("n1", 10)
+    assert story.finish().check(tmp_path).broken == []
+
+
+@pytest.mark.parametrize(
+    ("effects", "cause"),
+    [(FROM_DECIDERS, "cut-off"), ([{"down": ["d1", "d2"]}], "store-lost"), (cut("n1", "n2"), "resigned")],
+)
+def test_a_report_blames_no_replica_for_the_fall_of_a_primary(effects: Any, cause: str) -> None:
+    story = PrimaryStory(**LOCK)
+    story.hit(effects, 10, 12)
+    story.idles("n1", 11)
+    story.promote("n2", 15)
+    story.promote("n1", 20)  # a second primary, which wins nothing
+    story.streams("n1", "n2", 22)
+    ops = story.finish().ops
+    assert [election.cause for election in elections_of(Timeline.of(ops), load(ops))] == ["start", cause]
+
+
 def converges_at(story: PrimaryStory, since: int) -> int:
     watch, ops = ConvergenceWatch(detect_s=1), story.ops
     for second in range(since, 60):
@@ -191,5 +233,7 @@ def converges_at(story: PrimaryStory, since: int) -> int:
 
 def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_bound() -> None:
     assert converges_at(failed_over(), 11) == 16
-    assert converges_at(failed_over(settle_s=3), 11) == 18
+    story = failed_over(3, settle_s=3)
+    story.streams("n3", "n2", 15.5)
+    assert converges_at(story, 11) == 19
     assert converges_at(failed_over(rewinds=False), 31) == 41
