@@ -857,6 +857,17 @@ class Connected(msgspec.Struct):
     to: str
 
 
+class RestartLoop(msgspec.Struct):
+    """A service that its policy restarted again and again, also after the set-up, with whatever exit code."""
+
+    restarts: int
+    longest_up_s: Bound
+    succeeded: bool
+    """Whether its last exit code was 0."""
+    uses_servers: bool
+    """Whether it depends on a server, or names one."""
+
+
 class ServiceEnd(msgspec.Struct, omit_defaults=True):
     """An entry of `End.services`."""
 
@@ -866,6 +877,7 @@ class ServiceEnd(msgspec.Struct, omit_defaults=True):
     restarted: bool = False
     last_line: str = ""
     """Of the last of those exits: whether it was started again, and the line that is most likely to say why."""
+    loop: RestartLoop | None = None
 
 
 class End(msgspec.Struct):

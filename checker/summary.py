@@ -10,7 +10,7 @@ import msgspec
 from onethrone.checker import catalog, failovers, name_outages, tcp_backoff
 from onethrone.checker.damage import damage_of, describe_causes, fault_damage_of, worst_first
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.facts import starvation
+from onethrone.checker.facts import services, starvation
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Promise
@@ -21,6 +21,7 @@ from onethrone.checker.vacuity import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, PromiseSummary
 
+VALID = "Valid: "
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
 MEASURED = ("durability", "unique-leader")
@@ -180,6 +181,8 @@ def summarize(
         head = _one_part(_describe_unknown(reasons, results, words))
     else:
         head = _summarize_valid(table, results, _describe_held(summaries))
+    if loops := services.describe_loops(table.end):
+        head = _with_loops(head, valid, loops)
     if valid is not True and run.faults_known:
         head = head._replace(text=f"{head.text} Under test: {run.subject}.")
     longest = LongestTimes.of(results.values()).sentence
@@ -243,6 +246,16 @@ def _describe_kept(kept: Mapping[str, str]) -> str:
     name, why = next(iter(kept.items()))
     more = f", or in {len(kept) - 1} more" if len(kept) > 1 else ""
     return f"A power cut may have kept unsynced data, so its loss was not tested in {name} ({why}){more}."
+
+
+def _with_loops(head: Summary, valid: Valid, loops: str) -> Summary:
+    """Services in a restart loop qualify any verdict."""
+    headline = f"{head.headline.removesuffix('.')}. Also, {loops}."
+    if valid is True and head.headline.startswith(VALID):
+        headline = f"Valid, but {loops}. Otherwise, {head.headline.removeprefix(VALID)}"
+    elif valid is True:
+        headline = headline.removesuffix(".")
+    return Summary(head.text.replace(head.headline, headline, 1), headline, head.details)
 
 
 def _with_name_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
@@ -404,5 +417,5 @@ def name_systems(violation: Violation, systems: Mapping[str, str]) -> str:
     >>> name_systems(Violation("votes", "n2 forgot its vote", [], ["n2"], [], 0), {"n1": "etcd", "n2": "ZooKeeper"})
     'n2 forgot its vote; involved: n2 (ZooKeeper)'
     """
-    servers = [f"{host} ({systems[host]})" for host in violation.servers if host in systems]
+    servers = [f"{host} ({systems[host]})" for host in violation.servers if systems.get(host, host) != host]
     return f"{violation.message}; involved: {join_with_and(servers)}" if servers else violation.message

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from onethrone.checker import account, catalog
-from onethrone.checker.facts import clients, doubts, members
+from onethrone.checker.facts import clients, doubts, members, services
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.fact import IMPAIRING
 from onethrone.checker.facts.faults import Fault
@@ -40,6 +40,7 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
         yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
     yield from (doubt.reason for doubt in doubts.defects(table))
     yield from members.reasons(table)
+    yield from services.reasons(table)
     if table.run.faults_known:
         yield from (
             _of_servers(table) if table.run.lease is None else [*no_crash.store_reasons(table), *_of_candidates(table)]

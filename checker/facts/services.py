@@ -12,6 +12,8 @@ The rules:
     needs it, so even a verified fault neither convicts nor acquits.  A decider is the exception: what a fault on it
     means is known (`checker.facts.conditions`).
 3.  A history of version 0.4 states neither users nor restarts.  There, an exit concerns everybody until the end.
+4.  A service in a restart loop is in the headline.  If it never stayed up, and uses the servers, they were tested without
+    what they are there for, so the run is unknown.  A single one that exits with 0 is taken for a job.
 
     proxy         exits        starts
     doubt    |------|------------|---- one bound ----|
@@ -27,10 +29,12 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, format_duration
-from onethrone.checker.schema import End, ServiceEnd
+from onethrone.checker.schema import End, RestartLoop, ServiceEnd
 
 NOTICE_NS: Final = 5 * 10**9
 """For how long a service may have been failing when we hear of its exit."""
+STAYED_UP_S: Final = 10
+"""Seconds after which a service counts as having started.  Docker's restart policies use the same."""
 
 
 def facts(table: Table) -> Rows:
@@ -80,6 +84,28 @@ def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] 
             if service in names and user in users(table, service):
                 reason = Reason("service-faulted", f"a fault had hit the service {names[service]}, or a link to it")
                 yield reason, extent.may, users(table, user)
+
+
+def reasons(table: Table) -> Iterator[Reason]:
+    """Applies rule 4."""
+    loops = {name: loop for name, loop in _loops(table.end).items() if loop.longest_up_s < STAYED_UP_S}
+    loops = {name: loop for name, loop in loops.items() if loop.uses_servers}
+    if len(loops) > 1 or any(not loop.succeeded for loop in loops.values()):
+        advice = "see why in services/, or leave out what the cluster does not need with `profiles: [unused]`"
+        problem = f"{join_with_and(list(loops))} never stayed up, so {table.run.subject} ran without their users"
+        yield Reason("never-stayed-up", f"{problem}; {advice}")
+
+
+def _loops(end: End | None) -> dict[str, RestartLoop]:
+    return {name: one.loop for name, one in end.services.items() if one.loop} if end else {}
+
+
+def describe_loops(end: End | None) -> str:
+    """Returns a clause for the headline; or nothing."""
+    if not (loops := _loops(end)):
+        return ""
+    restarts = plural(sum(loop.restarts for loop in loops.values()), "restart")
+    return f"{join_with_and(list(loops))} {'were' if len(loops) > 1 else 'was'} in a restart loop ({restarts})"
 
 
 def describe(end: End | None) -> str:

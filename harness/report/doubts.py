@@ -33,6 +33,7 @@ EXPLANATIONS = {
     "unwitnessed": ("A server forgot something that it may only have logged.", "Run it again, with more kills."),
     "no-change": ("No change of members took effect.", "Look at the errors under Faults."),
     "service-exited": ("A service exited by itself.", "Read its log under services/ in the run's folder."),
+    "never-stayed-up": ("Services that use {subject} never stayed up.", "Read their logs in the run's folder."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
     "no-failover": ("No failover of {subject} was tested.", "Check under Faults why none took the leader away."),
     "no-failover-bound": ("No failover of {subject} was judged.", "A longer run will not change that."),

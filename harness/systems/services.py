@@ -152,14 +152,14 @@ def service_entries(system: System, sids: Mapping[str, int], hosts: Sequence[str
             "sid": sid,
             "role": "service",
             "name": specs[host].startup.name,
-            "used_by": [user for user, spec in specs.items() if user != host and _depends_on(spec, specs[host])],
+            "used_by": [user for user, spec in specs.items() if user != host and uses(spec, specs[host])],
         }
         for sid, host in enumerate(hosts, max(sids.values()) + 1)
     }
 
 
-def _depends_on(user: ServerSpec, used: ServerSpec) -> bool:
-    """A name in a command or a variable counts too, since a refused connection or a datagram leaves no trace."""
+def uses(user: ServerSpec, used: ServerSpec) -> bool:
+    """Whether one depends on the other, or names it: a refused connection or a datagram leaves no trace."""
     texts = [*user.command.argv, *user.command.env.values()]
     if container := user.container:
         texts = [*(container.entrypoint or ()), *(container.command or ()), *container.environment.values()]

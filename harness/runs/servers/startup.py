@@ -20,6 +20,7 @@ The rules:
 4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Each
     such exit is an op, and so is the start after it (`checker.facts.services`).  An exit with 0 is the end of a job,
     unless a server depends on it or connects to it.  What a fault kills has not exited by itself.
+5.  A service is in a *restart loop* if its policy has restarted it LOOP_RESTARTS times, at least once after the set-up.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.checker.schema import RunOp, ServiceEnd, Stopped
+from onethrone.checker.schema import RestartLoop, RunOp, ServiceEnd, Stopped
 from onethrone.harness import UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -42,6 +43,7 @@ from onethrone.harness.results.recorder import Recorder, Report
 from onethrone.harness.systems.containers import Condition
 from onethrone.harness.systems.interface import ServerSpec
 from onethrone.harness.systems.logs.log_parsing import printable
+from onethrone.harness.systems.services import uses
 
 AWAITED: dict[Condition, str] = {
     "service_started": "has started",
@@ -49,6 +51,7 @@ AWAITED: dict[Condition, str] = {
     "service_completed_successfully": "has completed",
 }
 QUOTED_LINES = 8
+LOOP_RESTARTS = 3
 LOGGED_EXITS = 3
 """Maximum number of a service's exits that the user is shown while the run lasts."""
 _OF_A_PROCESS = ("started", "state", "status", "stored", "stopped", "child-exited")
@@ -78,6 +81,14 @@ class _Progress:
     """Number of its exits after the set-up (rule 4)."""
     is_down: bool = False
     """Whether it has not started again since the last of those."""
+    restarts: int = 0
+    restarted_late: bool = False
+    up_since_s: float | None = None
+    longest_up_s: float = 0.0
+
+    def longest_up(self) -> float:
+        """The longest life of its program so far, in seconds."""
+        return max(self.longest_up_s, 0.0 if self.up_since_s is None else time.monotonic() - self.up_since_s)
 
 
 class StartOrder:
@@ -100,6 +111,7 @@ class StartOrder:
         output: Callable[[str], Sequence[str]],
     ) -> None:
         self._startups = {host: spec.startup for host, spec in specs.items()}
+        self._specs = specs
         self._services = services
         self._checked = checked
         self._monitor = monitor
@@ -170,7 +182,7 @@ class StartOrder:
     def _note_start(self, hosts: Sequence[str]) -> None:
         with self._changed:
             for host in hosts:
-                self._progress[host].started = True
+                self._progress[host].started, self._progress[host].up_since_s = True, time.monotonic()
                 if host in self._services:
                     self._monitor.log(f"starting the service {self._progress[host].name}")
                 else:
@@ -289,6 +301,8 @@ class StartOrder:
     def on_event(self, host: str, event: Mapping[str, Any]) -> None:
         """Take note of an event of the host's injector."""
         with self._changed:
+            if event["event"] == "service-started":
+                self._progress[host].up_since_s = time.monotonic()
             if event["event"] == "health":
                 self._on_health(host, event["status"], " ".join(map(printable, event["output"].split())))
             elif event["event"] == "lost" and host in self._services:
@@ -327,6 +341,9 @@ class StartOrder:
             return
         if succeeded and progress.is_gone:
             self._monitor.retire_service(host)
+        progress.longest_up_s, progress.up_since_s = progress.longest_up(), None
+        progress.restarts += stopped.restarts
+        progress.restarted_late |= stopped.restarts and self._is_set_up
         if not self._is_set_up:
             self._steps_ns.append(time.monotonic_ns())
         is_spared = self.has_failed(host) and host not in self._required
@@ -335,7 +352,7 @@ class StartOrder:
             progress.is_down = True
             self._monitor.note_service("service-exited", service=progress.name)
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
-            what = "has completed" if succeeded and not progress.late_exits else stopped.describe()
+            what = "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
             sequel = "; no server depends on it, so the run goes on" if is_spared else ""
             restart = "; its policy restarts it" if stopped.restarts else ""
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
@@ -376,6 +393,8 @@ class StartOrder:
     def on_shutdown(self) -> None:
         """We are about to stop the servers, which may end a service, too."""
         self._has_ended = True
+        for progress in self._progress.values():
+            progress.longest_up_s, progress.up_since_s = progress.longest_up(), None
 
     def end_fields(self) -> dict[str, Any]:
         """The fields of the op `end` that `checker.facts.services` reads."""
@@ -386,9 +405,18 @@ class StartOrder:
 
     def _service_end(self, host: str) -> ServiceEnd:
         if not (exits := self._progress[host].late_exits):
-            return ServiceEnd(host)
+            return ServiceEnd(host, loop=self._loop(host))
         last = self._last_exit(host)
-        return ServiceEnd(host, exits, last.restarts, printable(next(iter(last.last_lines), "")))
+        return ServiceEnd(host, exits, last.restarts, printable(next(iter(last.last_lines), "")), self._loop(host))
+
+    def _loop(self, host: str) -> RestartLoop | None:
+        progress, last = self._progress[host], self._last_exit(host)
+        if progress.restarts < LOOP_RESTARTS or not progress.restarted_late:
+            return None
+        servers = [spec for other, spec in self._specs.items() if other not in self._services]
+        uses_servers = any(uses(self._specs[host], server) for server in servers)
+        succeeded = (last.how, last.code) == ("exit", 0)
+        return RestartLoop(progress.restarts, round(progress.longest_up(), 1), succeeded, uses_servers)
 
 
 def _exits_before_joining(reports: Sequence[Report]) -> Iterator[Report]:

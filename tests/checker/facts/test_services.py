@@ -145,3 +145,24 @@ def test_without_a_bound_a_cluster_must_still_recover(
         valid,
         ["no-recovery"] * (valid is not True),
     )
+
+
+@pytest.mark.parametrize(
+    ("names", "differs", "valid"),
+    [
+        (["pg1", "pg2"], {}, "unknown"),
+        (["app"], {"succeeded": False}, "unknown"),
+        (["job"], {}, True),
+        (["app1", "app2"], {"longest_up_s": 12}, True),
+        (["chart1", "chart2"], {"uses_servers": False}, True),
+    ],
+)
+def test_a_restart_loop_is_in_the_headline(
+    names: list[str], differs: dict[str, Any], valid: Any, tmp_path: Path
+) -> None:
+    loop = {"restarts": 3, "longest_up_s": 2, "succeeded": True, "uses_servers": True} | differs
+    verdict = judged(good(), tmp_path, services={name: {"loop": loop} for name in names})
+    assert (verdict.valid, [one.code for one in verdict.unknown]) == (valid, ["never-stayed-up"] * (valid is not True))
+    assert verdict.headline.startswith(f"Valid, but {names[0]}" if valid is True else f"Unknown: {names[0]}")
+    assert f"in a restart loop ({3 * len(names)} restarts)" in verdict.headline
+    assert verdict.summary.startswith(verdict.headline)

@@ -170,6 +170,21 @@ def test_the_exits_and_restarts_of_a_service_after_the_set_up_are_ops(tmp_path: 
     assert [op.f for op in read(run.path)] == ["run", "phase", "service-exited", "service-started", "service-exited"]
 
 
+@pytest.mark.parametrize(("early", "late", "is_loop"), [(2, 1, True), (0, 3, True), (9, 0, False), (1, 1, False)])
+def test_a_restart_loop_counts_even_with_exit_code_0(early: int, late: int, is_loop: bool, tmp_path: Path) -> None:
+    run = Run(tmp_path, more=[spec("app", n1="service_started")])
+    for number in range(early + late):
+        if number == early:
+            run.order.end_setup(run.recorder, run.run_op)
+        for host in ("n4", "n5"):
+            run.order.on_event(host, {"event": "service-started"})
+            run.order.on_event(host, {"event": "stopped", "how": "exit", "code": 0, "restarts": True})
+    run.recorder.close()
+    loops = {name: one["loop"] for name, one in run.order.end_fields()["services"].items() if "loop" in one}
+    expected = {"job": (3, False), "app": (3, True)} if is_loop else {}
+    assert {name: (loop["restarts"], loop["uses_servers"]) for name, loop in loops.items()} == expected
+
+
 @pytest.mark.parametrize(
     ("condition", "event", "problem"),
     [
