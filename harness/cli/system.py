@@ -84,7 +84,9 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
     if options:
         return _init_candidates(path, source, candidate_options.candidates_of(options))
     if source and notation.is_compose_file(compose := registry.compose_file_in(source)):
-        file, hosts = scaffold.create_for_compose(path, Path(compose))
+        from onethrone.harness.runs.first_boot import known_members
+
+        file, hosts = scaffold.create_for_compose(path, Path(compose), known_members(Path(compose).absolute()))
         click.echo(f"Wrote {file}.\nCheck its `members`, and fill in what Onethrone cannot know. Then try it:")
         click.echo(f"  onethrone system check {shlex.quote(str(file))} --hosts {hosts}")
         return exit_codes.VALID
@@ -219,8 +221,9 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
         click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{assumed}")
     for line in profile.assumptions:
         click.echo(line)
-    click.echo(f"claimed: {', '.join(bounds) or 'nothing'}")
-    click.echo(f"not claimed: {', '.join(claim.promise for claim in claims if claim.kind == 'reported') or 'nothing'}")
+    if not profile.provisional:
+        unclaimed = [claim.promise for claim in claims if claim.kind == "reported"]
+        click.echo(f"claimed: {', '.join(bounds) or 'nothing'}\nnot claimed: {', '.join(unclaimed) or 'nothing'}")
     click.echo("The description is well-formed, but nothing was tried yet.")
     click.echo(f"Next: onethrone system check {described} --hosts {plan.hosts.make}")
     return exit_codes.VALID

@@ -24,6 +24,7 @@ from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected, spec_with_services
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
     Ensemble,
@@ -67,6 +68,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, assumed), system, plan)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
+    unsafe = [] if registry.is_compose(plan.system) and not foreign else unsafe  # it would list a file of our own
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")

@@ -98,7 +98,7 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     if not compose.needs_first_boot(file):
         return path
     members = compose.members_of(file, project)
-    memory = user_dirs.cache() / "first-boots" / f"{_fingerprint(file, project)}.json"
+    memory = _memory(file, project)
     remembered = files.read_record(memory, _Remembered)
     if dry_run and remembered is None:
         return path
@@ -114,6 +114,13 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     return _written(path, file, remembered.keys, resources)
 
 
+def known_members(path: Path) -> list[str]:
+    """The members that the last first boot of this file found, if it is remembered.  Raises UsageError."""
+    file = schema.read(path)
+    remembered = files.read_record(_memory(file, compose.project_of(file, path)), _Remembered)
+    return remembered.keys.members if remembered else []
+
+
 def _written(path: Path, file: SystemFile, keys: Recognized | None, resources: ExitStack) -> Path:
     """A process loads each path only once, so a new one also makes it see a Compose file that was edited."""
     result = resources.enter_context(files.temporary_folder()) / f"{file.name}{notation.FILE}"
@@ -122,8 +129,8 @@ def _written(path: Path, file: SystemFile, keys: Recognized | None, resources: E
     return result
 
 
-def _fingerprint(file: SystemFile, project: Project) -> str:
-    """Mounted files count by their sizes and times."""
+def _memory(file: SystemFile, project: Project) -> Path:
+    """Where the result is remembered.  Mounted files count by their sizes and times."""
     mounted = [Path(one.source) for each in project.services.values() for one in each.container.volumes if one.source]
     stats = []
     with contextlib.suppress(OSError):  # the boot says what cannot be read
@@ -131,7 +138,7 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
             paths = [top, *sorted(files.walk(top))] if top.is_dir() else ([top] if top.exists() else [])
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
     what = [version.full(), file.members, file.system, file.init, file.join, file.in_force, project.services, stats]
-    return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
+    return user_dirs.cache() / "first-boots" / f"{hashlib.sha256(repr(what).encode()).hexdigest()[:32]}.json"
 
 
 def _digests(project: Project, members: Collection[str]) -> list[str]:

@@ -146,6 +146,7 @@ class Service:
         ports: The container's ports that the file publishes or exposes.  None of them is published in a lab.
         depends_on: What has to be true of other services before it first starts.
         restart: Compose's policy: `no`, `always`, `on-failure` or `unless-stopped`.
+        built_from: The same for all services whose images are built from one Dockerfile.  Empty without a `build`.
     """
 
     name: str
@@ -154,6 +155,7 @@ class Service:
     ports: Sequence[int] = ()
     depends_on: Mapping[str, Condition] = field(default_factory=dict)
     restart: str = "no"
+    built_from: str = ""
 
 
 def exec_command(directory: str, argv: Sequence[str]) -> list[str]:

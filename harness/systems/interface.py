@@ -403,6 +403,7 @@ class Profile:
             "the level of the log".
         systems: What runs on each host, if that differs: the title of its system, or its Compose service.
         fixed_hosts: The number of hosts that it needs, if no other number will do.
+        provisional: Whether the members and the claims are a guess, which a first boot will replace.
         assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         replication: How a primary is replaced, if a store or Sentinels decide that.  None if the servers vote.
@@ -431,6 +432,7 @@ class Profile:
     reports_from: str = ""
     systems: Mapping[str, str] = field(default_factory=dict)
     fixed_hosts: int = 0
+    provisional: bool = False
     assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
     replication: Replication | None = None

@@ -43,10 +43,13 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     return _write({path: original.read_bytes()} | {path.parent / n: (original.parent / n).read_bytes() for n in names})
 
 
-def create_for_compose(path: Path | None, compose: Path) -> tuple[Path, str]:
-    """Write a file for the services of a Compose file.  Returns its path, and its hosts.  Raises UsageError."""
+def create_for_compose(path: Path | None, compose: Path, members: list[str]) -> tuple[Path, str]:
+    """Write a file for a Compose file, with its `members` if they are known.  Returns its path, and its hosts.
+
+    Raises UsageError.
+    """
     path = _checked(path or Path(f"{schema.read(compose).name}{notation.FILE}"))
-    text, count = document.to_fill_in(compose.absolute(), path)
+    text, count = document.to_fill_in(compose.absolute(), path, members)
     return _write({path: text})[0], f"lab:{count}"
 
 

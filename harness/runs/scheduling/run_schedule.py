@@ -294,7 +294,9 @@ def impossible_usual_kinds(plan: Plan, system: System, capabilities: Capabilitie
 
 
 def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
-    """What a run of this plan cannot test, even on hosts that lack nothing."""
+    """What a run of this plan cannot test, even on hosts that lack nothing.  Nothing, if that is not known yet."""
+    if system.profile().provisional:
+        return Untestable()
     run = msgspec.convert(run_op_value(plan, system, ensemble), RunOp)
     run.impossible_faults = impossible_usual_kinds(plan, system, perfect_capabilities(ensemble.nodes, system))
     return Untestable.of(run)

@@ -235,20 +235,21 @@ def completed(path: Path, keys: Recognized | None) -> bytes:
         raise UsageError("its path must be text in UTF-8", where=repr(str(path))) from None
 
 
-def to_fill_in(compose: Path, path: Path) -> tuple[bytes, int]:
+def to_fill_in(compose: Path, path: Path, known: list[str]) -> tuple[bytes, int]:
     """The text of a system file for `path` that names this Compose file, and the number of its members.
 
-    No image is needed.  Raises UsageError.
+    Unless a first boot has made them `known`, they are a guess.  No image is needed.  Raises UsageError.
     """
     file = schema.read(compose)
     project = project_of(file, compose)
-    members = members_of(file, project)
-    others = guess.replicas(project.services.values(), members)
+    members = known or members_of(file, project)
+    others = [] if known else guess.replicas(project.services.values(), members)
     choices = "".join(f"\n# members = {json.dumps(names)}" for names in (members, *others))
     values = {
         "THIS_FILE": shlex.quote(path.name),
         "THE_COMPOSE_FILE": json.dumps(os.path.relpath(compose.absolute(), path.absolute().parent)),
         "THE_MEMBERS": _SEVERAL + choices if others else f"members = {json.dumps(members)}",
+        "THE_SOURCE": "The first boot found them" if known else "This is a guess from their images and names",
         "THE_OTHERS": ", ".join(guess.in_order(project.services.keys() - members)) or "none",
         "THE_HOSTS": f"lab:{len(members)}",
     }

@@ -5,8 +5,10 @@ The rules.  The first that finds at least three services decides, and of several
 1.  services that name each other in their commands or variables, whatever their images;
 2.  of the services with one image, those that another of them names: a client names the servers, but not the reverse;
 3.  of the services with one image, those whose names differ only in their numbers;
-4.  all services with one image.
+4.  of the services with one image, those that run the same program;
+5.  all services with one image.
 
+Services that share a `build` count as having one image.  Each service that is configured like a member is one, too.
 A set-up job is never a member.  A first boot (`recognition`) replaces this guess with what the servers log.
 
 >>> from onethrone.harness.systems.containers import Container
@@ -29,6 +31,7 @@ MEMBERS_MIN = 3
 """Two members tolerate no failure."""
 REPLICATED_MIN = 2
 """A primary and one replica do, since others decide their failover."""
+_CLIENT = re.compile(r"client|(?<![a-z])(cli|ui|ctl)(?![a-z])|shell|test|bench|init|setup|tool|debug|admin", re.I)
 
 
 def members(services: Collection[Service]) -> list[str]:
@@ -36,8 +39,19 @@ def members(services: Collection[Service]) -> list[str]:
     for sets in _candidates([one for one in services if one.name not in jobs(services)]):
         largest = max(sets, key=len, default=[])
         if len(largest) >= MEMBERS_MIN:
-            return in_order(one.name for one in largest)
+            names = [one.name for one in largest]
+            return in_order({*names, *peers(services, names), *_twins(services, largest)})
     return []
+
+
+def _twins(services: Collection[Service], known: Collection[Service]) -> list[str]:
+    """The services that differ from a member only in names and numbers, unless their own name suggests a client."""
+
+    def shape(one: Service) -> tuple[str, ...]:
+        return _repository(one), *_words(one), *sorted(one.container.environment)
+
+    twins = [one.name for one in services if shape(one) in map(shape, known) and one.name not in jobs(services)]
+    return [name for name in twins if not _CLIENT.search(name)]
 
 
 def peers(services: Collection[Service], known: Collection[str]) -> list[str]:
@@ -106,11 +120,24 @@ def _candidates(services: Collection[Service]) -> Iterator[list[list[Service]]]:
     alike = _grouped(services, _repository)
     yield [[one for one in group if any(one.name in named[other.name] for other in group)] for group in alike]
     yield [numbered for group in alike for numbered in _grouped(group, _stem)]
+    yield [same for group in alike for same in _grouped(group, _subcommand)]
     yield alike
 
 
 def _repository(one: Service) -> str:
-    return re.sub(r"(:[^/]*)?(@.*)?$", "", one.container.image)
+    return one.built_from or re.sub(r"(:[^/]*)?(@.*)?$", "", one.container.image)
+
+
+def _words(one: Service) -> list[str]:
+    """Its command, without its own name and without numbers."""
+    text = " ".join([*(one.container.entrypoint or ()), *(one.container.command or ())])
+    return re.sub(rf"(?<![\w./-]){re.escape(one.name)}(?![\w.-])|\d+", "#", text).split()
+
+
+def _subcommand(one: Service) -> str:
+    """Its program and the word after it, as in `python3 server.py` or `kv serve`."""
+    words = [word for word in _words(one) if not re.fullmatch(r"(.*/)?(ba)?sh|exec|-[cmu]", word)]
+    return " ".join(word for word in words[:2] if not word.startswith("-")) if not _CLIENT.search(one.name) else one.name
 
 
 def _program(one: Service) -> str:

@@ -94,6 +94,8 @@ class _Deploy(_Table, frozen=True):
 
 class _Build(_Table, frozen=True):
     context: str = "."
+    dockerfile: str = "Dockerfile"
+    target: str = ""
 
 
 class Entry(_Table, frozen=True):
@@ -149,6 +151,13 @@ class Model(_Table, frozen=True):
         """For a service that only has `build`, this is the name that Compose gives to the result."""
         return self.services[service].image or f"{self.name}-{service}"
 
+    def build_of(self, service: str) -> str:
+        """What its image is built from, even if another service builds it; or nothing.  `args` play no part."""
+        image = self.image_of(service).removesuffix(":latest")
+        users = (entry for name, entry in self.services.items() if self.image_of(name).removesuffix(":latest") == image)
+        build = next((entry.build for entry in users if entry.build), None)
+        return f"{posixpath.normpath(posixpath.join(build.context, build.dockerfile))}#{build.target}" if build else ""
+
     def containers_of(self, service: str) -> list[str]:
         """The names of its replicas.  A single one has the name of the service."""
         count = self.services[service].replicas if service in self.services else 0
@@ -199,6 +208,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
                 for replica in model.containers_of(other)
             },
             restart=_restart(entry),
+            built_from=model.build_of(name),
         )
         for name, entry in model.services.items()
         for number, own in enumerate(model.containers_of(name), 1)

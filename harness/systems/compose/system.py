@@ -265,6 +265,7 @@ class ComposeSystem(TomlSystem):
             assumptions=list(self._assumptions(profile)),
             services=[services.from_compose(self._project.services[name], directory) for name in others],
             fixed_hosts=len(self._member_names),
+            provisional=needs_first_boot(file),
             replication=own.replication,
         )
 
@@ -341,9 +342,9 @@ class ComposeSystem(TomlSystem):
     def _assumptions(self, profile: Profile) -> Iterator[str]:
         file = self._file
         how = "" if file.members else " (a guess from their images and names; `members` in a system file sets them)"
-        yield f"the members are {join_names(self._member_names)}{how}"
+        yield f"the members {'are' if file.members else 'may be'} {join_names(self._member_names)}{how}"
         if needs_first_boot(file):
-            yield "a run first boots the services, and finds the members, their system and its bounds in their logs"
+            yield f"{'' if file.members else 'the members, '}their system, bounds and promises: known after the first boot"
         elif self._format is not None:
             timeouts = [
                 f"{key} = {value}"

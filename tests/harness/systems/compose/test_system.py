@@ -6,6 +6,7 @@ import json
 import tomllib
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,6 +18,7 @@ from onethrone.harness.runs.cluster import spec_with_services
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from onethrone.nemesis.formatting import join_names
 from tests.support.outputs import command
 
 pytestmark = pytest.mark.containers
@@ -50,6 +52,32 @@ def judged(path: Path) -> dict[str, float]:
 def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, capsys: Capture) -> None:
     code, out, err = command(capsys, "run", "--system", compose, "--dry-run")
     assert (code, "lab:4 is made" in out, "and db4 (a guess" in out, "booting" in err) == (0, True, True, False), err
+    assert ("known after the first boot" in out, "cannot test" in out, "more than data" in out) == (True, False, False)
+
+
+SERVER = {"build": "./server", "command": "python3 -u server.py"}
+SPELLINGS = ["server", "./server/", {"context": "shell/../server", "args": ["ID=3"]}]
+
+
+@pytest.mark.parametrize(
+    ("members", "others"),
+    [
+        ({f"peer{n}": {"build": "./server"} for n in (1, 2, 3)}, {"shell": {"build": "./shell"}}),
+        ({name: {"build": build} for name, build in zip("abc", SPELLINGS, strict=True)}, {"d": {"build": "."}}),
+        (dict.fromkeys("abc", SERVER), {"d": SERVER | {"command": "python3 -u load.py a b c"}}),
+        (dict.fromkeys("abc", SERVER), {"d": SERVER | {"build": {"context": "server", "dockerfile": "Other"}}}),
+        ({name: {"build": "."} for name in "abc"}, {"client": {"build": "."}}),
+        ({"a": {"build": ".", "image": "mine"}, "b": {"image": "mine:latest"}, "c": {"build": "."}}, {"d": SERVER}),
+        ({f"db-{name}": {"image": "db", "command": "db --set"} for name in ("copy1", "copy2", "copy3", "main")}, {}),
+    ],
+)
+def test_init_and_the_dry_run_find_the_same_members(
+    members: dict[str, Any], others: dict[str, Any], tmp_path: Path, capsys: Capture
+) -> None:
+    (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": others | members}))
+    assert command(capsys, "system", "init", tmp_path / "mine.toml", "--from", compose)[0] == 0
+    assert tomllib.loads((tmp_path / "mine.toml").read_text())["members"] == list(members)
+    assert f"members may be {join_names(list(members))} (" in command(capsys, "run", "--system", compose, "--dry-run")[1]
 
 
 def test_a_plan_needs_no_hosts(compose: Path, tmp_path: Path) -> None:
