@@ -12,8 +12,8 @@ The rules:
     needs it, so even a verified fault neither convicts nor acquits.  A decider is the exception: what a fault on it
     means is known (`checker.facts.conditions`).
 3.  A history of version 0.4 states neither users nor restarts.  There, an exit concerns everybody until the end.
-4.  A service in a restart loop is in the headline.  If it never stayed up, and uses the servers, they were tested without
-    what they are there for, so the run is unknown.  A single one that exits with 0 is taken for a job.
+4.  A service in a restart loop is in the headline.  If it never stayed up, and uses the servers, they were tested
+    without what they are there for, so the run is unknown.  A single one that exits with 0 is taken for a job.
 
     proxy         exits        starts
     doubt    |------|------------|---- one bound ----|

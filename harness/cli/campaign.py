@@ -313,7 +313,8 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 def _new_plan(options: _Options) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     if options.systems:
-        options = dataclasses.replace(options, systems=tuple(map(described_system, options.systems)))
+        systems = tuple(described_system(system, options.changes) for system in options.systems)
+        options = dataclasses.replace(options, systems=systems)
         return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.of_run)
     if options.path is None and not DEFAULT.exists():
         raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)

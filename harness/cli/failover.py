@@ -135,8 +135,9 @@ def failover(
     if baseline is not None:
         file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
         before = Baseline(metrics.load(file, "--baseline"), str(file))
-    given, options = options.get("system"), with_system(options)
-    is_temporary = options.get("system") != given
+    given = str(options.get("system", ""))
+    given = ",".join(dict.fromkeys(map(str, system_option.ensembles(given)))) if given else ""
+    options = with_system(options | {"system": given} if given else options)
     if resume:
         conflicts = [name for name in _FIXED_OPTIONS if name in options]
         if faults is not None:
@@ -154,7 +155,7 @@ def failover(
         spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
         base, system = Plan(hosts=on_hosts(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
         plan = _new_plan(system, (faults or "").split(","), rounds or (TOLERANCE_ROUNDS if budget_s else ROUNDS), base)
-        plan = _with_defaults(plan, "hosts" not in options, faults is None, is_temporary)
+        plan = _with_defaults(plan, "hosts" not in options, faults is None, given)
         plan = _with_search(plan, budget_s, faults is None) if budget_s else plan
     plan = _with_each_run(plan, lambda run: overridden(run, options))
     check(plan, before)
@@ -197,13 +198,14 @@ def _profile_name(plan: Plan) -> str:
     return system_of(plan, Ensemble({}) if usual_hosts(plan.system, plan.system_settings) else None).profile().name
 
 
-def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool, is_temporary: bool) -> FailoverPlan:
-    """The plan with the defaults that depend on its systems.  The folder of a temporary file is no part of its name."""
+def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool, given: str) -> FailoverPlan:
+    """The plan with the defaults that depend on its systems.  A temporary file gets the name that was `given`."""
     systems, sizes = [], [usual_hosts(run.system, run.system_settings) for _, run in plan.systems]
-    for measured, size in zip(plan.systems, sizes, strict=True):
+    names = [Path(measured.system).name for measured in plan.systems]
+    names = list(map(str, system_option.ensembles(given))) if given else names
+    for measured, size, name in zip(plan.systems, sizes, names, strict=True):
         hosts = measured.plan.hosts
         hosts = on_hosts(hosts, provisioners.parse(f"lab:{size}")) if size and default_hosts else hosts
-        name = Path(measured.system).name if is_temporary else measured.system
         systems.append(measured._replace(system=name, plan=measured.plan.replace(hosts=hosts)))
     are_leases = all(registry.is_lease(run.system) for _, run in plan.systems)
     faults = tuple((LEASE_FAULTS if are_leases else FAULTS).split(",")) if default_faults else plan.faults

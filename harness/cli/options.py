@@ -248,12 +248,12 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
     system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))
     for notice in () if ctx.params.get("quiet") else notices:
         click.echo(f"onethrone: {notice}", err=True)
-    system = described_system(system, boots=boots)
+    system = described_system(system, list(options.get("settings", ())), boots=boots)
     others = {keyword: value for keyword, value in options.items() if keyword not in candidate_options.KEYWORDS}
     return typing.cast(Options, others | ({"system": system} if system else {}))
 
 
-def described_system(system: str, *, boots: bool = True) -> str:
+def described_system(system: str, changes: Sequence[str] = (), *, boots: bool = True) -> str:
     """`harness.runs.options.described`, for as long as the command lasts.  A dry run boots nothing."""
     from onethrone.harness.common.progress import Progress
     from onethrone.harness.runs.options import described
@@ -261,7 +261,8 @@ def described_system(system: str, *, boots: bool = True) -> str:
     ctx = click.get_current_context()
     progress = Progress(quiet=bool(ctx.params.get("quiet")))
     progress.hold_clock()
-    return described(system, ctx.with_resource(ExitStack()), progress, dry_run=ctx.params.get("dry_run") or not boots)
+    dry_run = ctx.params.get("dry_run") or not boots
+    return described(system, ctx.with_resource(ExitStack()), progress, changes=changes, dry_run=dry_run)
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")

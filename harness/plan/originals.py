@@ -49,7 +49,7 @@ class Original(msgspec.Struct, frozen=True):
     digests: dict[str, str]
     """Of each file that was copied, at that time."""
     environment: dict[str, str]
-    """The harmless variables that a Compose file took from the shell."""
+    """The harmless variables that a Compose file took from the shell, or from settings."""
 
 
 class _Note(msgspec.Struct, frozen=True):
@@ -63,14 +63,19 @@ class _Note(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, seal=seal.hex())
 
 
-def of(system: Path, settings: Mapping[str, Any] | None = None) -> Original | None:
-    """The original of a system file; None if it has none on this machine.  Raises UsageError."""
+def of(
+    system: Path, settings: Mapping[str, Any] | None = None, variables: Mapping[str, str] | None = None
+) -> Original | None:
+    """The original of a system file; None if it has none on this machine.  Raises UsageError.
+
+    `variables` are those of its Compose file that the user has set.
+    """
     note = files.read_record(sources.folder_of(system) / sources.ORIGINAL, _Note)
     note = note if note and note == note.sealed() else None
     if note and note.copy == os.path.realpath(system):
         return note.original
     if not provenance.in_run(system):
-        return described(system, system.parent.resolve(), {"system": system.name}, [system.name], settings)
+        return described(system, system.parent.resolve(), {"system": system.name}, [system.name], settings, variables)
     return _after_move(note.original, Path(note.copy), system.resolve()) if note and note.original else None
 
 
@@ -85,7 +90,12 @@ def _after_move(original: Original, old: Path, new: Path) -> Original:
 
 
 def described(
-    system: Path, folder: Path, options: dict[str, Any], needed: list[str], settings: Mapping[str, Any] | None = None
+    system: Path,
+    folder: Path,
+    options: dict[str, Any],
+    needed: list[str],
+    settings: Mapping[str, Any] | None = None,
+    variables: Mapping[str, str] | None = None,
 ) -> Original:
     """The original for which these options, given in `folder`, yield this system file.  Raises UsageError."""
     system = system.parent.resolve() / system.name
@@ -97,11 +107,11 @@ def described(
     for path, values in descriptions.items():
         copied += [sources.find(path, name) for name in sources.names(schema.document_of(path), values)]
         if compose := schema.compose_file_of(path, values):
-            project = compose_file.read(compose)
+            project = compose_file.read(compose, variables)
             copied += [compose, *(Path(source, name) for source, tree in project.copy.trees.items() for name in tree)]
             # Compose mounts an empty folder in place of a file that is gone.
             needed = needed + [os.path.relpath(each, folder) for each in project.copy.trees if os.path.isfile(each)]
-            environment |= project.from_shell
+            environment |= {**project.from_shell, **(variables or {})}
     digests = {os.path.relpath(path, folder): _digest(path) for path in copied}
     return Original(str(folder), options, needed, digests, environment)
 

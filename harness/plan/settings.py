@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from pathlib import Path
 
 import msgspec
 
@@ -11,6 +12,7 @@ from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.compose import variables
 from onethrone.harness.systems.interface import SystemSettings
 
 OPTION = Option("settings")
@@ -18,6 +20,8 @@ OPTION = Option("settings")
 
 def with_settings(plan: Plan, changes: Iterable[str], option: Text = OPTION) -> Plan:
     """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
+    if (changes := list(changes)) and registry.is_compose(plan.system):
+        changes = variables.without_variables(Path(plan.system), changes)
     settings: type[SystemSettings] = registry.load(plan.system).Settings
     try:
         table = notation.settings_table(changes, toml.string_keys(settings))

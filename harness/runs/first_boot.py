@@ -24,7 +24,7 @@ import os
 import platform
 import shlex
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -49,7 +49,8 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.servers.names import nodes_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.compose import document, guess, recognition
+from onethrone.harness.systems.compose import document, guess, recognition, variables
+from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import system as compose
 from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
@@ -88,30 +89,33 @@ class _Remembered(msgspec.Struct, frozen=True):
     keys: Recognized
 
 
-def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_run: bool = False) -> Path:
+def complete_file(
+    path: Path, resources: ExitStack, progress: Progress, settings: Sequence[str] = (), *, dry_run: bool = False
+) -> Path:
     """A system file for this Compose file, or for this file that names one.  It lasts until `resources` is closed.
 
-    Raises UsageError, and HarnessError if the lab fails.
+    `settings` may change its variables.  Raises UsageError, and HarnessError if the lab fails.
     """
-    file = schema.read(path)
-    project = compose.project_of(file, path)
+    file, changed = schema.read(path), variables.project_with(path, settings)
+    source = _written(path, file, None, resources, changed) if changed else path
+    project = compose.project_of(file, source)
     if not compose.needs_first_boot(file):
-        return path
+        return source
     members = compose.members_of(file, project)
     memory = _memory(file, project)
     remembered = files.read_record(memory, _Remembered)
     if dry_run and remembered is None:
-        return path
+        return source
     with progress.as_current():
         digests = [] if dry_run else _digests(project, members)
     if remembered is None or not (dry_run or remembered.digests == digests):
         hosts = HostsPlan(make=f"lab:{len(members)}")
-        plan = Plan(name=file.name, system=str(_written(path, file, None, resources)), hosts=hosts)
+        plan = Plan(name=file.name, system=str(_written(source, file, None, resources)), hosts=hosts)
         keys, is_final = _boot(plan, file, project, path, progress)
         remembered = _Remembered(digests, keys)
         if is_final:
             _remember(memory, remembered)
-    return _written(path, file, remembered.keys, resources)
+    return _written(source, file, remembered.keys, resources)
 
 
 def known_members(path: Path) -> list[str]:
@@ -121,11 +125,17 @@ def known_members(path: Path) -> list[str]:
     return remembered.keys.members if remembered else []
 
 
-def _written(path: Path, file: SystemFile, keys: Recognized | None, resources: ExitStack) -> Path:
+def _written(
+    path: Path, file: SystemFile, keys: Recognized | None, resources: ExitStack, changed: Project | None = None
+) -> Path:
     """A process loads each path only once, so a new one also makes it see a Compose file that was edited."""
     result = resources.enter_context(files.temporary_folder()) / f"{file.name}{notation.FILE}"
-    result.write_bytes(document.completed(path, keys))
-    originals.note(originals.of(path), result)
+    copy = changed and result.with_name(Path(file.compose).name)
+    result.write_bytes(document.completed(path, keys, copy))
+    if changed and copy:
+        changed.copy.write(copy)
+        compose_file.hand_down(changed)
+    originals.note(originals.of(path, variables=changed.copy.header.settings if changed else None), result)
     return result
 
 

@@ -75,9 +75,9 @@ def plan_of(
         UsageError: The options are wrong, or lack trust or consent.
     """
     system, notices = candidate_options.system_for(options, resources)
-    system = described(system, resources, dry_run=dry_run)
-    source = _Source.of(options, system)
     changes = _changes(options.get("settings") or ())
+    system = described(system, resources, changes=changes, dry_run=dry_run)
+    source = _Source.of(options, system)
     hosts = source.hosts
     if not (hosts or source.plan_file):
         hosts = default_hosts(system, changes) or (f"lab:{_lab_size(options, source)}" if default_lab else "")
@@ -85,7 +85,7 @@ def plan_of(
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
-    plan = _with_compose_file(plan, resources, dry_run)
+    plan = _with_compose_file(plan, resources, changes, dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _checked(with_settings(_with_service_names(plan), changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
@@ -103,28 +103,36 @@ def plan_of(
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
 
-def described(system: str, resources: ExitStack, progress: Progress | None = None, *, dry_run: bool = False) -> str:
+def described(
+    system: str,
+    resources: ExitStack,
+    progress: Progress | None = None,
+    *,
+    changes: Sequence[str] = (),
+    dry_run: bool = False,
+) -> str:
     """A text for `--system`, with a complete system file in place of each Compose file (`first_boot`).
 
-    Raises UsageError, and HarnessError if a first boot cannot be made.
+    `changes` are the settings of `--set`.  Raises UsageError, and HarnessError if a first boot cannot be made.
     """
 
-    def complete(name: str) -> str:
-        if not registry.is_compose(name):
-            return name
+    def complete(one: notation.SystemSpec) -> str:
+        if not registry.is_compose(one.name):
+            return one.name
         from onethrone.harness.runs import first_boot  # it loads paramiko, which a shell's completion cannot wait for
 
-        path = Path(registry.absolute(name, Path()))
-        return str(first_boot.complete_file(path, resources, progress or current_progress(), dry_run=dry_run))
+        path = Path(registry.absolute(one.name, Path()))
+        settings = [*one.settings, *changes]
+        return str(first_boot.complete_file(path, resources, progress or current_progress(), settings, dry_run=dry_run))
 
-    return notation.with_files(registry.compose_file_in(system), complete)
+    return notation.with_files_of(registry.compose_file_in(system), complete)
 
 
-def _with_compose_file(plan: plans.Plan, resources: ExitStack, dry_run: bool) -> plans.Plan:
+def _with_compose_file(plan: plans.Plan, resources: ExitStack, changes: Sequence[str], dry_run: bool) -> plans.Plan:
     """A plan may name a Compose file, too, and then needs no hosts."""
     if not registry.is_compose(plan.system):
         return plan
-    system = described(plan.system, resources, dry_run=dry_run)
+    system = described(plan.system, resources, changes=changes, dry_run=dry_run)
     plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
     has_hosts = plan.hosts.make or plan.hosts.names or plan.hosts.simulated
     return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))

@@ -150,10 +150,15 @@ def with_files(text: str, rename: Callable[[str], str]) -> str:
     >>> with_files("thing.toml,n3=thing.toml@1.2", "/srv/{}".format)
     '/srv/thing.toml,n3=/srv/thing.toml@1.2'
     """
+    return with_files_of(text, lambda system: rename(system.name))
+
+
+def with_files_of(text: str, path_of: Callable[[SystemSpec], str]) -> str:
+    """Like `with_files`, where the path may depend on a system's settings."""
 
     def renamed(system: str) -> str:
         file = file_in(system)
-        return rename(file) + system.removeprefix(file) if file else system
+        return path_of(parse(system)) + system.removeprefix(file) if file else system
 
     return ",".join(host + renamed(system) for host, system in _parts(text)) if files_in(text) else text
 

@@ -352,7 +352,9 @@ class StartOrder:
             progress.is_down = True
             self._monitor.note_service("service-exited", service=progress.name)
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
-            what = "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
+            what = (
+                "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
+            )
             sequel = "; no server depends on it, so the run goes on" if is_spared else ""
             restart = "; its policy restarts it" if stopped.restarts else ""
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")

@@ -28,6 +28,7 @@ MEMORY_BYTES_MAX = 1 << 30
 """For each `config`.  An `env_file` may be /dev/zero."""
 _OVERRIDES = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
 _OFFLINE = {"COMPOSE_EXPERIMENTAL_GIT_REMOTE": "false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE": "false"}
+_SETTABLE = re.compile(r"(?!(LD|DOCKER|COMPOSE|XDG|GCONV)_|(PATH|HOME|BASH_ENV)$)[A-Za-z_]\w*", re.ASCII)
 _UNSET = re.compile(r'The \\?"(\w+)\\?" variable is not set')
 
 
@@ -47,9 +48,16 @@ class Config(NamedTuple):
     notes: list[str]
 
 
-def load(path: Path) -> Config:
-    """Read the file with this absolute path as `docker compose up` would in its folder.  Raises UsageError."""
+def load(path: Path, settings: Mapping[str, str]) -> Config:
+    """Read the file with this absolute path as `docker compose up` would in its folder, with these further variables.
+
+    Raises UsageError.
+    """
     kubernetes_files.refuse(path)
+    for name, value in settings.items():
+        if not _SETTABLE.fullmatch(name) or "\0" in value or secrets.suggests_secret(name, value):
+            problem = f"{name!r} cannot be a setting: it may be a secret, which a run would save, or change Compose"
+            raise UsageError(problem, where=str(path), remedy="Set it in your environment, or in .env.")
     try:
         files.read(path, files.PLAN_BYTES_MAX)
     except OSError as error:
@@ -62,22 +70,23 @@ def load(path: Path) -> Config:
     only_variables = [*tool, "--file=-", "--project-name=none", "config", "--environment"]
     with ThreadPoolExecutor() as pool:
         commands = (whole, [*whole, "--no-interpolate"], only_variables)
-        resolved, written, environment = pool.map(lambda command: _run(command, path), commands)
-    variables = dict(re.findall(r"^(\w+)=(.*)", environment.stdout, re.MULTILINE)) | dict(os.environ)
+        resolved, written, environment = pool.map(lambda command: _run(command, path, settings), commands)
+    variables = dict(re.findall(r"^(\w+)=(.*)", environment.stdout, re.MULTILINE)) | {**os.environ, **settings}
     unset = sorted(set(_UNSET.findall(resolved.stderr)))
     if resolved.returncode:
         raise _error(path, resolved.stderr, variables, unset)
     notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
     notes += [f"the variable {name} is not set, so it is empty" for name in unset]
+    notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
     return Config(json.loads(resolved.stdout), json.loads(written.stdout or "{}"), variables, notes)
 
 
-def _run(command: list[str], path: Path) -> subprocess.CompletedProcess[str]:
+def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
     pipe = subprocess.PIPE
     with subprocess.Popen(
         command,
         cwd=path.parent,
-        env=os.environ | _OFFLINE | {"PWD": str(path.parent)},
+        env={**os.environ, **settings, **_OFFLINE, "PWD": str(path.parent)},
         stdin=pipe,
         stdout=pipe,
         stderr=pipe,

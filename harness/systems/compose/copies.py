@@ -49,6 +49,8 @@ class Header(msgspec.Struct, frozen=True):
     """By its path on the original's machine, the modes of the files and folders of each mount that travels."""
     masked: list[str] = []
     """Those of the `variables` whose values, and their parts, the run masked."""
+    settings: dict[str, str] = {}
+    """The variables that the user gave as settings.  The copy has them filled in."""
 
 
 class Copy(NamedTuple):

@@ -218,11 +218,14 @@ def _shown(path: Path) -> str:
     return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else str(path)
 
 
-def completed(path: Path, keys: Recognized | None) -> bytes:
-    """The system file in `path` with these keys, and with absolute paths, so that it works in any folder."""
+def completed(path: Path, keys: Recognized | None, compose: Path | None = None) -> bytes:
+    """The system file in `path` with these keys, and with absolute paths, so that it works in any folder.
+
+    `compose` replaces its Compose file.
+    """
     document = schema.read_document(path)
     file = schema.parse(document, path)
-    added: Document = {"name": file.name, "compose": str(schema.compose_file_of(path))}
+    added: Document = {"name": file.name, "compose": str(compose or schema.compose_file_of(path))}
     for table, key in (("files", "from"), ("programs", "upload")):
         for name, entry in document.get(table, {}).items():
             if isinstance(entry, dict) and key in entry:

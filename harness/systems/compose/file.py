@@ -48,6 +48,7 @@ class Project:
         secrets: The values that must not be written down, by the variables that stand for them.
         copy: What a run's folder gets.
         from_shell: The harmless variables that it took from the environment.  A copy has them filled in.
+        variables: Those that a setting can change.  None for a copy.
     """
 
     name: str
@@ -56,19 +57,22 @@ class Project:
     secrets: Mapping[str, str] = field(repr=False)
     copy: Copy = field(repr=False)
     from_shell: Mapping[str, str] = field(default_factory=dict, compare=False)
+    variables: Sequence[str] | None = field(default=None, compare=False)
 
 
-def read(path: Path) -> Project:
+def read(path: Path, settings: Mapping[str, str] | None = None) -> Project:
     """Read a Compose file, or a run's copy of one.  Its secrets are masked from now on.  Raises UsageError.
 
-    The result is cached until the file or the environment changes.
+    `settings` are variables for the original.  The result is cached until the file or the environment changes.
     """
     try:
         changed_ns = path.stat().st_mtime_ns
     except (OSError, ValueError) as error:
         raise UsageError(f"it cannot be read: {getattr(error, 'strerror', error)}", where=str(path)) from None
     try:
-        return _read(Path(os.path.abspath(path)), changed_ns, frozenset(os.environ.items()))
+        return _read(
+            Path(os.path.abspath(path)), tuple((settings or {}).items()), changed_ns, frozenset(os.environ.items())
+        )
     except RecursionError:
         raise UsageError("its values are nested too deeply", where=str(path)) from None
 
@@ -87,7 +91,8 @@ def _inherited() -> dict[str, dict[str, str]]:
 
 
 @functools.lru_cache(maxsize=16)
-def _read(path: Path, *_: object) -> Project:
+def _read(path: Path, settings: tuple[tuple[str, str], ...], *_: object) -> Project:
+    variables: list[str] | None = None
     from_shell: dict[str, str] = {}
     if saved := copies.read(path):
         values = _secrets_for(saved.header, path)
@@ -95,11 +100,17 @@ def _read(path: Path, *_: object) -> Project:
         saved = saved._replace(header=msgspec.structs.replace(saved.header, masked=masked))
         whole = _checked(secrets.filled(saved.document, values), path, saved)
     else:
-        saved, separator, whole = _read_original(path)
-        values, from_shell = separator.values, separator.harmless_in(os.environ)
+        saved, separator, whole = _read_original(path, dict(settings))
+        values, from_shell, variables = separator.values, separator.harmless_in(os.environ), sorted(separator.used)
     services = model.services(whole, saved.header.origin, saved.trees, values)
     return Project(
-        name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved, from_shell=from_shell
+        name=whole.name,
+        services=services,
+        notes=saved.header.notes,
+        secrets=values,
+        copy=saved,
+        from_shell=from_shell,
+        variables=variables,
     )
 
 
@@ -114,9 +125,9 @@ def _hide(values: Mapping[str, str], document: Mapping[str, Any], origin: str) -
 # ---- the original ----------------------------------------------------------------------------------------------------
 
 
-def _read_original(path: Path) -> tuple[Copy, secrets.Separator, Model]:
-    loaded = config.load(path)
-    separator = secrets.Separator(loaded.written, loaded.variables)
+def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secrets.Separator, Model]:
+    loaded = config.load(path, settings)
+    separator = secrets.Separator(loaded.written, loaded.variables, settings)
     _hide(separator.variables, loaded.written, str(path))
     _checked(secrets.filled(loaded.model, {}), path)
     document = msgspec.to_builtins(msgspec.convert(loaded.model, Model, strict=False))
@@ -138,6 +149,7 @@ def _read_original(path: Path) -> tuple[Copy, secrets.Separator, Model]:
         notes=[*loaded.notes, *_assumptions(whole, loaded.written), *keys.notes(keys.findings(loaded.model))],
         variables=list(separator.values),
         masked=masked,
+        settings=dict(settings),
         mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
     )
     return Copy(document, header, small), separator, whole
@@ -252,7 +264,7 @@ def _secrets_for(header: Header, path: Path) -> dict[str, str]:
     known = dict(os.environ) | _inherited().get(header.origin, {})
     if not known.keys() >= set(header.variables) and os.path.isfile(header.origin):
         with contextlib.suppress(UsageError):
-            known = _read_original(Path(header.origin))[1].values | known
+            known = _read_original(Path(header.origin), header.settings)[1].values | known
     if missing := [name for name in header.variables if name not in known]:
         raise UsageError(
             f"this copy leaves its secrets out, and needs {join_with_and(missing)}",

@@ -137,7 +137,9 @@ def _words(one: Service) -> list[str]:
 def _subcommand(one: Service) -> str:
     """Its program and the word after it, as in `python3 server.py` or `kv serve`."""
     words = [word for word in _words(one) if not re.fullmatch(r"(.*/)?(ba)?sh|exec|-[cmu]", word)]
-    return " ".join(word for word in words[:2] if not word.startswith("-")) if not _CLIENT.search(one.name) else one.name
+    return (
+        " ".join(word for word in words[:2] if not word.startswith("-")) if not _CLIENT.search(one.name) else one.name
+    )
 
 
 def _program(one: Service) -> str:

@@ -98,6 +98,11 @@ def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
     return _is_known(value, words) or bool(_SETTING_NAME.search(name) and is_plain)
 
 
+def suggests_secret(name: str, value: str) -> bool:
+    """Whether a value that the user gives as a setting must not be written down all the same."""
+    return not _SWITCH.fullmatch(value) and (_is_secret_name(name) or bool(_LOGIN.search(value)))
+
+
 def to_mask(values: Mapping[str, str], document: Mapping[str, Any], path: str = "") -> dict[str, set[str]]:
     """By variable, the texts to mask for the project in `path` (rules 5 and 6).  One that has none is left out."""
     words = _words([document, path]) | set(path.split("/"))
@@ -246,20 +251,25 @@ class Separator:
     Args:
         written: The project before variables were filled in.
         variables: The values of those variables.
+        settings: Those of them that the user gave as settings.  They are harmless.
     """
 
-    def __init__(self, written: Mapping[str, Any], variables: Mapping[str, str]) -> None:
+    def __init__(
+        self, written: Mapping[str, Any], variables: Mapping[str, str], settings: Collection[str] = ()
+    ) -> None:
+        self._settings = settings
         self.values: dict[str, str] = {}
         self._passed: set[str] = set()
         self._written, self._environment = written, variables
-        self._words = _words(written) | {"CMD", "SHELL"}
+        self._words = _words([written, [variables[name] for name in settings]]) | {"CMD", "SHELL"}
         places = _references(
             [each.get(key) for each in written.get("services", {}).values() for key in _PLACES.split()]
         )
         self.variables: dict[str, str] = {}
         for name in filter(variables.__contains__, _references(written)):
             value = variables[name]
-            if is_harmless(name, value, self._words) or (name in places and not _SECRET_NAME.search(name)):
+            is_place = name in places and not _SECRET_NAME.search(name)
+            if name in settings or is_place or is_harmless(name, value, self._words):
                 self._words |= _words(value)
             else:
                 self.variables[name] = value
@@ -274,9 +284,14 @@ class Separator:
         self.values[unique] = value
         return unique
 
+    @property
+    def used(self) -> set[str]:
+        """The variables that the files refer to, or pass on to the services seen so far."""
+        return {*_references(self._written), *self._passed}
+
     def harmless_in(self, environment: Mapping[str, str]) -> dict[str, str]:
         """Those of these variables that shape the project, and are neither secret nor set by every shell."""
-        used = {*_references(self._written), *self._passed, "COMPOSE_PROFILES", "COMPOSE_PROJECT_NAME"}
+        used = {*self.used, "COMPOSE_PROFILES", "COMPOSE_PROJECT_NAME"}
         names = used - {*self.variables, *self.values, "PWD", "HOME", "PATH", "USER"}
         return {name: environment[name] for name in sorted(names) if name in environment}
 
@@ -314,7 +329,11 @@ class Separator:
         plain = filled(value, {})
         if written is None:
             is_safe = is_harmless(name, plain, self._words) and plain not in self.variables.values()
-            return value if is_safe or _SWITCH.fullmatch(plain) else self._placeholder(name, plain)
+            return (
+                value
+                if is_safe or name in self._settings or _SWITCH.fullmatch(plain)
+                else self._placeholder(name, plain)
+            )
         return self._checked(name, self._replaced(value, written), written)
 
     def _replaced(self, resolved: Any, written: Any) -> Any:

@@ -344,7 +344,7 @@ class ComposeSystem(TomlSystem):
         how = "" if file.members else " (a guess from their images and names; `members` in a system file sets them)"
         yield f"the members {'are' if file.members else 'may be'} {join_names(self._member_names)}{how}"
         if needs_first_boot(file):
-            yield f"{'' if file.members else 'the members, '}their system, bounds and promises: known after the first boot"
+            yield "the system, its members, its bounds and its promises are known after the first boot"
         elif self._format is not None:
             timeouts = [
                 f"{key} = {value}"

@@ -77,7 +77,9 @@ def test_init_and_the_dry_run_find_the_same_members(
     (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": others | members}))
     assert command(capsys, "system", "init", tmp_path / "mine.toml", "--from", compose)[0] == 0
     assert tomllib.loads((tmp_path / "mine.toml").read_text())["members"] == list(members)
-    assert f"members may be {join_names(list(members))} (" in command(capsys, "run", "--system", compose, "--dry-run")[1]
+    assert (
+        f"members may be {join_names(list(members))} (" in command(capsys, "run", "--system", compose, "--dry-run")[1]
+    )
 
 
 def test_a_plan_needs_no_hosts(compose: Path, tmp_path: Path) -> None:

@@ -1,0 +1,48 @@
+"""Lets a setting change a variable of a Compose file: `--set ELECTION_MS=500`, or `compose.yaml/ELECTION_MS=500`.
+
+The model.  A variable may change anything, even the members, so it is filled in before the first boot.  The result is a
+copy of the project (`copies`), which each run saves as usual.  So reruns and packs keep the value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.compose import file as compose_file
+from onethrone.harness.systems.compose.file import Project
+from onethrone.harness.systems.toml_system import schema
+
+
+def project_with(path: Path, changes: Iterable[str]) -> Project | None:
+    """The project of a system, with the variables among these settings; None without any.  Raises UsageError."""
+    file, changes = schema.read(path), list(changes)
+    values = notation.settings_table(changes, [change.partition("=")[0] for change in changes])
+    wanted = {name: value for name, value in values.items() if name not in file.settings}
+    if not wanted or (compose := schema.compose_file_of(path, file.settings)) is None:
+        return None
+    project = compose_file.read(compose, wanted)
+    if project.variables is None:
+        if wanted.items() <= project.copy.header.settings.items():
+            return None
+        raise UsageError(
+            f"a run's copy of {compose.name} has its variables filled in, so {', '.join(wanted)} cannot change",
+            remedy=Message("Give the original with ", Option("system"), "."),
+        )
+    if name := next((name for name in wanted if name not in project.variables), ""):
+        known = [*project.variables, *file.settings]
+        raise UsageError(
+            f"it has no variable {name} (there are{': ' + ', '.join(known) if known else ' none'})",
+            where=compose.name,
+            remedy=f"To make a value a variable, write ${{{name.upper()}:-DEFAULT}} in its place.",
+        )
+    return project
+
+
+def without_variables(path: Path, changes: Iterable[str]) -> list[str]:
+    """The settings that are left for a system whose variables are filled in.  Raises UsageError."""
+    compose = schema.compose_file_of(path)
+    filled = compose_file.read(compose).copy.header.settings if compose else {}
+    return [change for change in changes if change.partition("=")[0] not in filled]
