@@ -50,7 +50,8 @@ def _twins(services: Collection[Service], known: Collection[Service]) -> list[st
     def shape(one: Service) -> tuple[str, ...]:
         return _repository(one), *_words(one), *sorted(one.container.environment)
 
-    twins = [one.name for one in services if shape(one) in map(shape, known) and one.name not in jobs(services)]
+    shapes = [shape(one) for one in known if one.built_from or shape(one)[1:]]  # an image alone says too little
+    twins = [one.name for one in services if shape(one) in shapes and one.name not in jobs(services)]
     return [name for name in twins if not _CLIENT.search(name)]
 
 
