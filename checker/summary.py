@@ -96,9 +96,12 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
             name: str(why.get(name) or f"{run.system or 'the system'} does not claim it")
             for name, promise in catalog.promises_of(run.election).items()
             if name in run.unjudged or (promise.opt_in and name not in run.claimed)
-            if not (run.replication and (promise.needs_election or name in MEASURED))
         }
         promises |= {name: reason for name, reason in unreported.items() if name not in promises}
+        if run.replication:
+            omitted = [name for name, promise in catalog.promises().items() if promise.needs_election]
+            omitted += MEASURED if run.client_timeout_s and not run.workload else ()
+            promises = {name: reason for name, reason in promises.items() if name not in omitted}
         return cls(run.impossible_faults | (end.impossible_faults if end else {}), promises)
 
     @property

@@ -40,7 +40,7 @@ from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.interface import Promise
 from onethrone.checker.reported_errors import ReportedError, ReportedErrors
-from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
+from onethrone.checker.results import Reason, Result, Valid, Violation, not_reported, seconds
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
@@ -344,7 +344,8 @@ def check_promises(
 def _check(promise: Promise, table: Table) -> Result:
     run = table.run
     means_nothing = promise.category == "liveness" and promise.name in run.unjudged and not run.standing_leader
-    means_nothing |= bool(run.replication) and promise.needs_election and promise.name in run.unjudged
+    if run.replication and promise.needs_election and promise.name in run.unjudged:
+        return not_reported(promise.name, "a primary and its replicas do not vote")
     if means_nothing or (promise.needs_faults and not run.faults_known):
         return Result(promise.name, True, judged=False)
     return promise.check(table)

@@ -254,6 +254,8 @@ def _check_ensemble(run: RunOp) -> None:
     sids = [server.sid for server in run.ensemble.values()]
     if len(set(sids)) < len(sids):
         raise InvalidValue("two servers of the ensemble have the same sid")
+    if run.replication is not None and run.groups is not None:
+        raise InvalidValue('replication: a run with a primary cannot have "groups"; make one of them its subject')
     if run.lease is not None:
         _check_lease(run, run.lease)
     elif run.candidates:

@@ -264,13 +264,13 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
     finding = findings.add_wait(kind, message, ops, wait, gray, **numbers, **failover)
-    finding.leader = now.majority.primary if failover and now.majority else None
+    finding.leader = now.majority.primary if "eligible" in failover and now.majority else None
 
 
 def _failover_numbers(now: PrimaryConditions, hosts: frozenset[str]) -> dict[str, int]:
-    """Nothing, unless the wait is for a promotion."""
+    """Those of a wait for a promotion; or else how many replicas have to follow."""
     if not now.primary or now.primary in hosts:
-        return {}
+        return {"replicas": len(hosts) - 1}
     deciders = {"deciders": len(now.rules.deciders - {now.primary}), "deciders_needed": now.rules.deciders_needed}
     return {"eligible": len(hosts.difference(now.settings.ineligible))} | (deciders if now.lacks_deciders else {})
 
@@ -337,6 +337,8 @@ def _no_leader(of: Phrases) -> str:
         return f"No {of.words.leader} for {of.duration}, since the settings rule out a failover: {obstacle}"
     if "eligible" in of.worst.numbers:
         return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
+    if "replicas" in of.worst.numbers and of.worst.numbers.get("leaders") == 1:
+        return f"A healthy replica did not follow the {of.words.leader} for {of.duration}"
     common = "common " if of.worst.numbers.get("leaders") else ""
     common = "lasting " if of.worst.numbers.get("brief_leaders") else common
     return f"No {common}{of.words.leader} for {of.duration} with a healthy majority"

@@ -208,6 +208,7 @@ class RunOutcome:
             "snapshots": self.verdict.snapshots,
             "low_thresholds": self.verdict.low_thresholds,
             "longest": msgspec.to_builtins(self.verdict.longest),
+            **({"failover_cost": msgspec.to_builtins(cost)} if (cost := self.verdict.failover_cost) else {}),
             "scenarios": msgspec.to_builtins(self.verdict.scenarios),
             "untestable": msgspec.to_builtins(self.verdict.untestable),
         }

@@ -74,6 +74,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
+        **({"failover_cost": msgspec.to_builtins(cost)} if (cost := system.counts.failover_cost) else {}),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
         **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
         **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),

@@ -144,7 +144,8 @@ def test_only_a_member_that_may_have_diverged_need_not_follow(
 ) -> None:
     story = failed_over(3, rewinds=rewinds)
     story.streams(follower, "n2", 16 if follower == "n3" else 31)
-    assert story.finish().check(tmp_path).valid is valid
+    verdict = story.finish().check(tmp_path)
+    assert (verdict.valid, "replica did not follow" in verdict.headline) == (valid, not valid)
 
 
 @pytest.mark.parametrize(("required", "broken"), [(0, ["availability"]), (1, [])])

@@ -34,13 +34,14 @@ def split_brain(run: dict[str, Any] | None = None, until: int = 30, **replicatio
 
 
 def test_both_stand_in_a_valid_headline(tmp_path: Path) -> None:
-    verdict = split_brain().finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    verdict = split_brain({"client_timeout_s": 2}).finish(n1=KEPT, n2=KEPT).check(tmp_path)
     assert verdict.headline == (
         "Valid: onethrone broke no promise in 1 failover. Lost 20 of 76 acknowledged writes, over 19.01 s "
         "(min-replicas would limit that). Two primaries took writes for 14.00 s (watchdog would limit that)."
     )
     assert verdict.summary.startswith(verdict.headline)
     assert not {"durability", "unique-leader", "epochs"} & verdict.untestable.promises.keys()
+    assert "durability" in PrimaryStory().finish().check(tmp_path).untestable.promises  # no clients
 
 
 @pytest.mark.parametrize(

@@ -94,6 +94,15 @@ def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
     assert "1 run under flap (link) of the leader" in result.systems[0].counts.remarks
 
 
+def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_valid_campaign() -> None:
+    cost = {"settings": {"loss_setting": "WAIT"}, "acknowledged": 50, "lost": 7, "windows": 1, "window_s": 2}
+    lossy = [counted(make_job(number), valid=1, failover_cost=cost, checked={"convergence": 1}) for number in (7, 8)]
+    summary = verdict(CANARY, *lossy, over()).summary
+    assert summary.headline.startswith("Valid")
+    assert "Lost 14 of 100 acknowledged writes, in 2 windows of up to 2.00 s (WAIT" in summary.headline
+    assert "not checked" not in summary.text
+
+
 def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
     def broke(number: int, promise: str, times: int) -> Entries:
         failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
