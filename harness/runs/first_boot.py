@@ -213,7 +213,7 @@ def _recognized(
     if described is None:
         names = [log.name for log in (*tier.voters, *tier.observers)]
         servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
-        return document.recognized(tier, logs, document.inspected(tier, servers))
+        return document.recognized(tier, logs, document.inspected(tier, servers, project.services.values()))
     answers = lab.ask(described, tier.members)
     observers = [log for log in tier.voters if not answers[log.name].votes]
     voters = [log for log in tier.voters if log not in observers]

@@ -14,13 +14,15 @@ import base64
 import http.client
 import io
 import json
+import re
 import time
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.harness.workloads.appends import append_by_cas
 from onethrone.harness.workloads.connections import ClientSession, describe_error, remaining_s
-from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
+from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, SocketLike
 
 PREFIX, AFTER = b"onethrone/", b"onethrone0"
 """The keys of all registers, and the first key after them."""
@@ -32,25 +34,70 @@ _OVER_QUOTA = "database space exceeded"
 """The exception: etcd applies the write that crosses its quota, and then reports this (`quotaApplierV3`)."""
 
 
+_AUTH_IS_OFF = "authentication is not enabled"
+_NEEDS_TOKEN = re.compile("invalid auth token|user name is empty|revision of auth store is old")
+
+
+@dataclass
+class Account:
+    """A login, and its latest token, which all sessions share: etcd takes 0.1 s of CPU time to check a password."""
+
+    login: Mapping[str, str] = field(repr=False)
+    token: str | None = field(default=None, repr=False)
+    """None if we have to ask for one, and empty while authentication is off."""
+
+
 class EtcdClients:
     """Implements `Clients`."""
 
-    def __init__(self, port: int, *, serializable: bool = False) -> None:
+    def __init__(self, port: int, *, serializable: bool = False, account: Account | None = None) -> None:
         self._port = port
         self._serializable = serializable
+        self._account = account
+
+    def with_login(self, login: Mapping[str, str]) -> EtcdClients:
+        """The same clients, which log in with this `name` and `password`."""
+        return EtcdClients(self._port, serializable=self._serializable, account=Account(login))
 
     def connect(self, connect: Connect, deadline_s: float) -> EtcdRegisters:
-        return EtcdRegisters(connect(self._port), deadline_s, serializable=self._serializable)
+        session = EtcdRegisters(connect(self._port), deadline_s, serializable=self._serializable)
+        session.account = self._account
+        return session
 
 
 class EtcdSession(ClientSession):
     """A connection to the gateway of one server."""
 
+    account: Account | None = None
+
     def call(self, endpoint: str, request: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
         """Send one request, and return its response.  Raises `ClientError`."""
+        if (account := self.account) is None:
+            return self._post(endpoint, request, deadline_s)
+        deadline = time.monotonic() + deadline_s
+        if (token := account.token) is None:
+            token = account.token = self._authenticate(account.login, deadline_s)
+        try:
+            return self._post(endpoint, request, deadline - time.monotonic(), token)
+        except ClientError as error:
+            if _NEEDS_TOKEN.search(str(error)):
+                account.token = None
+            raise
+
+    def _authenticate(self, login: Mapping[str, str], deadline_s: float) -> str:
+        """Returns a token.  Raises `OperationFailed`, since the request that needs it is not sent."""
+        try:
+            return str(self._post("auth/authenticate", login, deadline_s).get("token", ""))
+        except ClientError as error:
+            if _AUTH_IS_OFF in str(error):
+                return ""
+            raise OperationFailed(f"no login: {error}") from None
+
+    def _post(self, endpoint: str, request: Mapping[str, Any], deadline_s: float, token: str = "") -> dict[str, Any]:
         self._check_usable()
         body = json.dumps(request).encode()
-        head = f"POST /v3/{endpoint} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
+        authorization = f"Authorization: {token}\r\n" if token else ""
+        head = f"POST /v3/{endpoint} HTTP/1.1\r\nHost: etcd\r\n{authorization}Content-Length: {len(body)}\r\n\r\n"
         stream = _Stream(self._connection, time.monotonic() + deadline_s)
         try:
             stream.sendall(head.encode() + body)
@@ -69,7 +116,7 @@ class EtcdSession(ClientSession):
         if response.status == http.client.OK:
             return result
         code, reason = result.get("code"), str(result.get("error") or result.get("message") or response.reason)
-        if code in _REFUSED and _OVER_QUOTA not in reason:
+        if (code in _REFUSED and _OVER_QUOTA not in reason) or endpoint == "auth/authenticate":
             raise OperationFailed(reason, code)
         raise self._fail(reason, code if isinstance(code, int) else None)
 

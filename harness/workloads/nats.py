@@ -16,6 +16,7 @@ from __future__ import annotations
 import base64
 import json
 import time
+from collections.abc import Mapping
 from typing import Any
 
 from onethrone.harness.workloads.appends import append_by_cas
@@ -32,14 +33,21 @@ WRONG_SEQUENCE = (10071, 10164)
 class NatsClients:
     """Implements `Clients`."""
 
-    def __init__(self, port: int, streams: int) -> None:
+    def __init__(self, port: int, streams: int, login: str | Mapping[str, str] = USER) -> None:
         self._port = port
         self._streams = streams
+        self._login = login
+
+    def with_login(self, login: Mapping[str, str]) -> NatsClients:
+        """The same clients, which log in with these keys of CONNECT."""
+        return NatsClients(self._port, self._streams, login)
 
     def connect(self, connect: Connect, deadline_s: float) -> NatsRegisters:
         connection = connect(self._port)
         try:
-            return NatsRegisters(connection, NatsSession(connection, USER, deadline_s), self._streams, deadline_s)
+            return NatsRegisters(
+                connection, NatsSession(connection, self._login, deadline_s), self._streams, deadline_s
+            )
         except (OSError, EOFError, NatsError) as error:
             disconnect(connection)
             raise OperationFailed(f"no session: {describe_error(error)}") from None

@@ -15,7 +15,7 @@ from __future__ import annotations
 import json
 import secrets
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 USER, SYSTEM_USER = "onethrone", "system"
@@ -35,9 +35,12 @@ class NoResponders(Exception):
 
 
 class NatsSession:
-    """A session over `connection`, which is a socket or something like it, as `user`, whose password is the same."""
+    """A session over `connection`, which is a socket or something like it, as `user`.
 
-    def __init__(self, connection: Any, user: str, deadline_s: float) -> None:
+    That is one of our own users, whose password is the same, or the keys of CONNECT that log in.
+    """
+
+    def __init__(self, connection: Any, user: str | Mapping[str, str], deadline_s: float) -> None:
         """Raises OSError or NatsError."""
         self._connection = connection
         self._unread = b""
@@ -46,7 +49,8 @@ class NatsSession:
         self._deadline = time.monotonic() + deadline_s
         self.server: dict[str, Any] = json.loads(self._line().partition(b" ")[2])
         """The server's INFO message, with its `server_id`."""
-        options = {"user": user, "pass": user, "verbose": False, "headers": True, "no_responders": True}
+        login = {"user": user, "pass": user} if isinstance(user, str) else user
+        options = {**login, "verbose": False, "headers": True, "no_responders": True}
         self._send(b"CONNECT %s\r\nSUB %s.* 1\r\nPING\r\n" % (json.dumps(options).encode(), self._inbox))
         while self._line() != b"PONG":
             pass

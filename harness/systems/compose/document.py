@@ -104,6 +104,8 @@ def checked_tier(
         problem = f"a cluster needs {tier.members_min if tier else 0} members, and the logs show only {'; '.join(seen)}"
         if tier is None:
             problem = "the services' logs show no election of a system that Onethrone knows"
+        if tier is None and (silent := recognition.by_format(logs.values())):
+            problem = f"the logs show {silent[0]}, but no election; a command may have to make them a cluster first"
         samples = [f"{name} logs: {_sample(log)}" for name, log in logs.items() if name not in exited]
         raise UsageError(
             "\n".join([problem, *failures, *samples]),
@@ -158,11 +160,13 @@ def _describe_choice(description: str, members: list[str]) -> str:
     return f"{description}: members = {json.dumps(members)}"
 
 
-def inspected(tier: Tier, servers: Mapping[str, RunningServer | str]) -> AssumedTable:
+def inspected(
+    tier: Tier, servers: Mapping[str, RunningServer | str], services: Collection[Service] = ()
+) -> AssumedTable:
     """What the servers of a system without `[in_force]` show.  `servers` has each one's process, or why it has none."""
     name, running = tier.format.name, {key: one for key, one in servers.items() if isinstance(one, RunningServer)}
     lost = [f"{service} could not be inspected ({why})" for service, why in servers.items() if isinstance(why, str)]
-    assumed = knowledge.unknown(lost[0]) if lost else knowledge.inspect(name, running)
+    assumed = knowledge.unknown(lost[0]) if lost else knowledge.inspect(name, running, services)
     if not assumed.ports:
         assumed = msgspec.structs.replace(assumed, ports=knowledge.common_ports(running))
     return assumed

@@ -92,12 +92,14 @@ def named_by(some: Iterable[Service], services: Collection[Service]) -> set[str]
 def may_form(one: Service, members: Collection[Service]) -> bool:
     """Whether a service may run a command that makes a cluster of these members.  It may be one of them."""
     container = one.container
-    has_script = bool(container.entrypoint or container.build)
-    if one in members:
-        check = " ".join(container.healthcheck.test) if container.healthcheck else ""
-        is_in_check = any(other.name in check for other in members if other is not one)
-        return has_script or is_in_check or bool(_named_by(one, members))
-    return has_script or bool(container.command) or _repository(one) in map(_repository, members)
+    words = [*(container.entrypoint or ()), *(container.command or ())]
+    if one not in members:
+        return bool(words or container.build) or _repository(one) in map(_repository, members)
+    check = " ".join(container.healthcheck.test) if container.healthcheck else ""
+    others = [name for other in members if other is not one for name in (other.name, *other.aliases)]
+    has_script = any(word.endswith("sh") for word in words) or any("init" in each.target for each in container.volumes)
+    has_seed = any(name in check or name in container.environment.values() for name in others)
+    return bool(container.build) or has_script or has_seed
 
 
 def jobs(services: Iterable[Service]) -> set[str]:

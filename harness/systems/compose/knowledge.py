@@ -8,14 +8,15 @@ The rules:
 
 1.  Where the members differ, the longest timeout counts.
 2.  Without the timeouts there are no bounds: promises about time are measured, and not judged.
-3.  The built-in clients are used only if every member lets them in without TLS or a password.
+3.  The built-in clients are used only if every member lets them in without TLS, and with a login that the Compose file
+    has, if they need one.  `[assumed]` says only which login that is, since a run's folder must not have a password.
 """
 
 from __future__ import annotations
 
 import importlib
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, cast
@@ -23,21 +24,29 @@ from typing import Any, NamedTuple, cast
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import catalog
 from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
+from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system import schema, sources
 from onethrone.harness.systems.toml_system.tables import AssumedTable, ImportsTable, SystemFile
-from onethrone.harness.workloads.interface import Connect
+from onethrone.harness.workloads.interface import Clients, Connect
 
 Servers = Mapping[str, RunningServer]
 """By the names of their services."""
 
-LOCKED = "its servers do not let a client in without TLS or a password"
+Login = Mapping[str, str]
+"""What a client sends to log in, in the words of its system."""
+
+LOCKED = "its servers need TLS, or a password that is not in the Compose file"
+LOGINS_MAX = 8
+"""Maximum number of logins that are tried."""
+FILES_MAX = 32
+"""Maximum number of files of a mounted folder that are searched for them."""
 
 
 class Knowledge(NamedTuple):
     """What is special about one system.  The defaults are for a system of which we can only read the log."""
 
-    inspect: Callable[[Servers], AssumedTable] | None = None
+    inspect: Callable[[Servers, Sequence[Login]], AssumedTable] | None = None
     """Reads the timeouts and ports from the servers of a first boot.  Raises UsageError and HostError."""
     voter_line: str = ""
     """The pattern of a line that only a server with a vote logs.  Without it, any server with a role has a vote."""
@@ -48,7 +57,13 @@ class Knowledge(NamedTuple):
     status: Callable[[int, Connect, float], list[StateReport]] | None = None
     """Replaces its `ServerSpec.status`, and first takes a port."""
     steps_down: bool = False
-    """Whether its `ServerSpec.step_down` works wherever its clients do."""
+    """Whether its `ServerSpec.step_down` works wherever its clients need no login."""
+    logins: Callable[[Service], Iterable[Login]] = lambda _: ()
+    """Finds logins in a service's variables, commands and mounted files."""
+    log_in: Callable[[Any, Login], Clients] | None = None
+    """Returns its built-in clients with a login."""
+    login_file: str = ""
+    """The file from which its commands on a host read the login, as JSON."""
 
 
 @cache
@@ -73,12 +88,35 @@ def description(system: str) -> SystemFile | None:
     return file if file.in_force.command else None
 
 
-def inspect(system: str, servers: Servers) -> AssumedTable:
+def logins(system: str, services: Iterable[Service]) -> list[Login]:
+    """The logins for this system that the services have, always in the same order."""
+    every = [login for one in sorted(services, key=lambda one: one.name) for login in of(system).logins(one)]
+    return list({repr(login): login for login in every}.values())[:LOGINS_MAX]
+
+
+def text_of(one: Service) -> str:
+    """A service's commands, and the small text files that it mounts, with its variables filled in."""
+    container = one.container
+    check = container.healthcheck.test if container.healthcheck else ()
+    paths = [Path(volume.source) for volume in container.volumes if volume.source]
+    paths += [path for folder in paths if folder.is_dir() for path in sorted(folder.glob("*.*"))[:FILES_MAX]]
+    texts = [" ".join([*(container.entrypoint or ()), *(container.command or ())]), " ".join(check)]
+    texts += map(sources.text_of, paths)
+    texts += [
+        file.content.decode(errors="replace")
+        for volume in container.volumes
+        for file in volume.files.values()
+       
+    ]
+    return re.sub(r"\$\{?(\w+)\}?", lambda name: container.environment.get(name[1], name[0]), "\n".join(texts))
+
+
+def inspect(system: str, servers: Servers, services: Iterable[Service] = ()) -> AssumedTable:
     """What the members and observers of one cluster show.  A server that cannot be read leaves the bounds unknown."""
     if (read := of(system).inspect) is None:
         return unknown("Onethrone has no formula for this system's timeouts", "Onethrone has no client for it")
     try:
-        return read(servers)
+        return read(servers, logins(system, services))
     except (UsageError, HostError) as error:
         return unknown(f"its configuration could not be read ({str(error.message).splitlines()[0]})")
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from pathlib import Path
 
 import msgspec
@@ -39,10 +39,12 @@ from onethrone.harness.systems.catalog import descriptions
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.compose.file import Project
+from onethrone.harness.systems.compose.knowledge import Login
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
 from onethrone.harness.systems.compose.recognition import decided_by
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import (
+    ClientSpec,
     Ensemble,
     Profile,
     PromiseClaim,
@@ -186,6 +188,8 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
         base.pop("clients", None)
         needs = {name: promise.needs for name, promise in catalog.promises().items()}
         base["claims"] = {name: claim for name, claim in base["claims"].items() if "clients" not in needs[name]}
+    if "poll" not in base and "leads" not in base.get("patterns", {}):
+        base.pop("log_format", None)  # the reader of `import` understands more layouts of the log
     commands = [(base.get(name, {}), "command") for name in ("poll", "clients")]
     for table, key in (*commands, *((base, key) for key in SERVER_COMMANDS if key != "start")):
         if table.get(key):
@@ -294,9 +298,28 @@ class ComposeSystem(TomlSystem):
             known_limits=(*base.known_limits, *own.known_limits),
             settings={key: value for key, value in base.settings.items() if key in assumed.settings} | {**own.settings},
             ports=(*own.ports, *ports),
-            clients=own.clients if has_own_clients else None if assumed.no_clients else base.clients,
+            clients=own.clients if has_own_clients else None if assumed.no_clients else self._logged_in(base.clients),
             client_port=base.default_port,
             reports_from="the level and the layout of the members' logs",
+        )
+
+    @cached_property
+    def _login(self) -> Login:
+        """What the built-in clients log in with; empty if they need nothing.  Raises UsageError."""
+        if not self._assumed.login:
+            return {}
+        logins = knowledge.logins(self._file.system, self._project.services.values())
+        if self._assumed.login > len(logins):
+            remedy = "Set the variables that the Compose file needs, or remove the table [assumed]."
+            raise UsageError("the Compose file no longer has the clients' password", where="[assumed]", remedy=remedy)
+        return logins[self._assumed.login - 1]
+
+    def _logged_in(self, clients: ClientSpec | None) -> ClientSpec | None:
+        log_in = knowledge.of(self._file.system).log_in
+        return (
+            replace(clients, sessions=log_in(clients.sessions, self._login))
+            if clients and log_in and self._login
+            else clients
         )
 
     def _with_format(self, own: Profile) -> Profile:
@@ -374,7 +397,9 @@ class ComposeSystem(TomlSystem):
             return replace(server, files={**server.files, **_catalog_scripts(file)}, client_port=port)
         base, assumed, known = built_in.server(host), self._assumed, knowledge.of(file.system)
         if not (assumed.no_clients or file.clients):
-            server = _with_commands_of(base, server, steps_down=known.steps_down)
+            server = _with_commands_of(base, server, steps_down=known.steps_down and not self._login)
+        if self._login and known.login_file:
+            server = replace(server, files={**server.files, known.login_file: msgspec.json.encode(self._login)})
         port = assumed.status_ports.get(one.name)
         status = port and (partial(known.status, port) if known.status else base.status)
         return replace(

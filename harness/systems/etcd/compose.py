@@ -1,16 +1,30 @@
 """etcd in a Compose file."""
 
+import json
+import re
+from collections.abc import Iterator, Sequence
+
 import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.compose.knowledge import LOCKED, Knowledge, Servers, logged_by_each, unknown
+from onethrone.harness.systems.compose.knowledge import (
+    LOCKED,
+    Knowledge,
+    Login,
+    Servers,
+    logged_by_each,
+    text_of,
+    unknown,
+)
+from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.etcd import attach
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
 from onethrone.harness.systems.toml_system.tables import AssumedTable
+from onethrone.harness.workloads.etcd import EtcdClients
 
 
-def _inspect(servers: Servers) -> AssumedTable:
+def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
     """Its first lines have its options, wherever they came from.  Over TLS it tells us nothing else."""
     timeouts = logged_by_each(servers, r'(?:"election-timeout":"|election = )([\w.]+)', "its election timeout")
     options = {name: attach.options_of(server, server.argv) for name, server in servers.items()}
@@ -31,16 +45,35 @@ def _inspect(servers: Servers) -> AssumedTable:
     if any(member.learner or len(member.raft.progress) > len(members) for member in members.values()):
         return unknown("its voters are not exactly these members")
     ports = {name: member.port for name, member in members.items()}
-    read = 'POST /v3/kv/range HTTP/1.0\r\nContent-Length: 14\r\n\r\n{"key":"AA=="}'
-    is_open = all(queries.json_body(servers[name].query(port, read)) for name, port in ports.items())
-    refused = "its JSON gateway is off, or needs a password"
-    return msgspec.structs.replace(
-        assumed, client_ports=ports, status_ports=ports, no_clients="" if is_open else refused
-    )
+
+    def works(endpoint: str, request: Login) -> bool:
+        body = json.dumps(request)
+        text = f"POST /v3/{endpoint} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+        return all(queries.json_body(servers[name].query(port, text)) for name, port in ports.items())
+
+    assumed = msgspec.structs.replace(assumed, client_ports=ports, status_ports=ports)
+    if works("kv/range", {"key": "AA=="}):  # a job may still turn on authentication
+        return msgspec.structs.replace(assumed, login=min(1, len(logins)))
+    number = next((number for number, login in enumerate(logins, 1) if works("auth/authenticate", login)), 0)
+    refused = "its JSON gateway is off, or needs a password of root that is not in the Compose file"
+    return msgspec.structs.replace(assumed, login=number, no_clients="" if number else refused)
+
+
+def _logins(one: Service) -> Iterator[Login]:
+    """Root's password: in Bitnami's variable, in those of etcdctl, or in a command of etcdctl."""
+    variables = one.container.environment
+    passwords = [variables.get("ETCD_ROOT_PASSWORD", "")]
+    passwords += [variables.get("ETCDCTL_PASSWORD", "")] * (variables.get("ETCDCTL_USER") == "root")
+    text = f"{text_of(one)} --user={variables.get('ETCDCTL_USER', '')}"
+    for before in (r"(?:user add |--user[ =])[\"']?root:", r"add root .*--new-user-password[ =][\"']?"):
+        passwords += re.findall(before + r"([^\s\"';&]+)", text)
+    return ({"name": "root", "password": password} for password in passwords if password)
 
 
 KNOWLEDGE = Knowledge(
     _inspect,
     voter_line=r"starting an etcd server|etcd Version: ",  # other programs log with its Raft library, in many groups
     steps_down=True,
+    logins=_logins,
+    log_in=EtcdClients.with_login,
 )

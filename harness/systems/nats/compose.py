@@ -1,18 +1,32 @@
 """NATS in a Compose file."""
 
+import json
 import re
+from collections.abc import Iterator, Sequence
 
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.compose.knowledge import LOCKED, Knowledge, Servers, log_of, logged_by_each
-from onethrone.harness.systems.nats import release
+from onethrone.harness.systems.compose.knowledge import (
+    LOCKED,
+    Knowledge,
+    Login,
+    Servers,
+    log_of,
+    logged_by_each,
+    text_of,
+)
+from onethrone.harness.systems.containers import Service
+from onethrone.harness.systems.nats import on_host, release
 from onethrone.harness.systems.nats.log import META
 from onethrone.harness.systems.reports import HostTime, Role, StateReport
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.workloads.interface import Connect
+from onethrone.harness.workloads.nats import NatsClients
+
+_VALUE = r"""["']?[ \t]*[:= ][ \t]*["']?([^\s"',}]+)["']?"""
 
 
-def _inspect(servers: Servers) -> AssumedTable:
+def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
     """Its Raft timeouts are compiled in.  Pings that are not the default count as the slowest that there can be."""
     ports = {
         kind: {name: int(port) for name, port in logged_by_each(servers, pattern, f"its port for {kind}s").items()}
@@ -28,13 +42,43 @@ def _inspect(servers: Servers) -> AssumedTable:
     }
     greetings = [servers[name].query(port, "?\r\n") for name, port in ports["client"].items()]
     is_open = all(text.startswith("INFO ") and '_required":true' not in text for text in greetings)
+    accepted = (
+        n
+        for n, login in enumerate(logins, 1)
+        if all(_accepts(servers[name], port, login) for name, port in ports["client"].items())
+    )
+    login = 0 if is_open else next(accepted, 0)
     return AssumedTable(
+        login=login,
         settings={"streams": 1, "replicas": min(5, len(servers)), **({} if is_usual else {"ping_max": 1000})},
         ports=tuple(sorted(set(ports["route"].values()))),
         client_ports=ports["client"],
         status_ports={name: int(match[1]) for name, match in monitors.items() if match},
-        no_clients=LOCKED if not is_open else ("a stream has at most 5 replicas" if len(servers) > 5 else ""),
+        no_clients=LOCKED
+        if not (is_open or login)
+        else ("a stream has at most 5 replicas" if len(servers) > 5 else ""),
     )
+
+
+def _accepts(server: RunningServer, port: int, login: Login) -> bool:
+    """The last line is an error, so that the server closes the connection."""
+    response = server.query(port, f"CONNECT {json.dumps({**login, 'verbose': False})}\r\nPING\r\n?\r\n")
+    return "PONG" in response
+
+
+def _logins(one: Service) -> Iterator[Login]:
+    """Those in flags, in configuration files and in URLs.  The system account cannot have streams."""
+    text = re.sub(r"(?m)^\s*(#|//).*", "", text_of(one))
+    system = re.search(r"system_account" + _VALUE, text)
+    name = re.escape(system[1]) if system else r"\$SYS"
+    text = re.sub(rf"""(?<![\w$])["']?{name}["']?\s*[:=]?\s*{{[^\]]*\]""", "", text)
+    for user, password in re.findall(rf"\buser(?:name)?{_VALUE}[\s,]*-*[\"']?pass(?:word)?{_VALUE}", text):
+        yield {"user": user, "pass": password}
+    for token in re.findall(rf"(?:\btoken|-auth){_VALUE}", text):
+        yield {"auth_token": token}
+    for url in re.findall(r"nats://([^\s/@]+)@", " ".join([text, *one.container.environment.values()])):
+        user, colon, password = url.partition(":")
+        yield {"user": user, "pass": password} if colon else {"auth_token": user}
 
 
 def _status(port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
@@ -51,4 +95,11 @@ def _config(server: RunningServer) -> str:
     return server.read(path[1]).decode(errors="replace") if path else ""
 
 
-KNOWLEDGE = Knowledge(_inspect, common_group=META, status=_status)
+KNOWLEDGE = Knowledge(
+    _inspect,
+    common_group=META,
+    status=_status,
+    logins=_logins,
+    log_in=NatsClients.with_login,
+    login_file=on_host.LOGIN_FILE,
+)

@@ -9,10 +9,13 @@ The controller puts this file on the hosts as it is: it needs the standard libra
 from __future__ import annotations
 
 import contextlib
+import json
+import os
 import socket
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER, NatsError, NatsSession, NoResponders
@@ -21,6 +24,8 @@ DEADLINE_S = 60.0
 """For all streams."""
 RESPONSE_S = 3.0
 PAUSE_S = 0.2
+LOGIN_FILE = "login.json"
+"""In the run's folder, from which this module is loaded.  It exists if the servers do not have our users."""
 
 Address = tuple[str, int]
 
@@ -79,7 +84,9 @@ def _led_streams(system: NatsSession) -> Iterator[str]:
 
 
 def _session(address: Address, user: str) -> NatsSession:
-    return NatsSession(socket.create_connection(address, RESPONSE_S), user, RESPONSE_S)
+    path = Path(os.environ.get("PYTHONPATH", "").partition(":")[0], LOGIN_FILE)
+    login = json.loads(path.read_bytes()) if path.is_file() else user
+    return NatsSession(socket.create_connection(address, RESPONSE_S), login, RESPONSE_S)
 
 
 def main(argv: list[str]) -> int:

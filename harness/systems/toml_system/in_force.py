@@ -66,6 +66,7 @@ class Answer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     unformed: bool = False
     no_bounds: _Sentence = ""
     no_clients: _Sentence = ""
+    no_restart: _Sentence = ""
     notes: _Sentences = ()
 
 
@@ -117,6 +118,7 @@ def combined(
         settings=settings,
         no_bounds=printable(no_bounds),
         no_clients=printable(no_bounds or next((one.no_clients for one in every if one.no_clients), "")),
+        no_restart=printable(next((one.no_restart for one in every if one.no_restart), "")),
         ports=tuple(sorted({port for one in every for port in one.ports})) or file.ports,
         client_ports={name: one.client_port for name, one in answers.items() if one.client_port},
         names={name: tuple(map(printable, one.names)) for name, one in answers.items() if one.names},

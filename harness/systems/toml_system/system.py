@@ -68,6 +68,7 @@ from onethrone.harness.systems.toml_system.tables import (
     SystemFile,
 )
 from onethrone.harness.workloads.interface import Application
+from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
@@ -430,6 +431,8 @@ class TomlSystem:
     def _unsupported_faults(self, has_container: bool) -> Mapping[str, str]:
         file = self._file
         reasons = {} if file.skew_clock else {"clock": NO_CLOCK}
+        if self._assumed.no_restart:
+            reasons |= {name: self._assumed.no_restart for name, kind in KINDS.items() if kind.effect == "down"}
         if (self.polls or file.ready or file.after_start) if has_container else file.user == "root":
             how = "in its container" if has_container else "as root"
             why = f"its commands run {how}, so their connections look like those of its clients"

@@ -236,6 +236,10 @@ class AssumedTable(msgspec.Struct, frozen=True):
     """Why the bounds are unknown, if they are."""
     no_clients: str = ""
     """Why the built-in clients cannot be used, if they cannot."""
+    no_restart: str = ""
+    """Why a member would not come back after a kill, if it would not."""
+    login: Annotated[int, Meta(ge=0)] = 0
+    """Which of the logins in the Compose file lets clients in, counted from 1.  0: they need none."""
     ports: tuple[Port, ...] = ()
     """The ports on which the members reach each other."""
     client_ports: dict[str, Port] = msgspec.field(default_factory=dict)

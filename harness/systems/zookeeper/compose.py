@@ -1,11 +1,13 @@
 """ZooKeeper in a Compose file."""
 
+import re
+
 from onethrone.harness.systems.compose.knowledge import Knowledge, Servers, unknown
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.systems.zookeeper import attach
 
 
-def _inspect(servers: Servers) -> AssumedTable:
+def _inspect(servers: Servers, _: object) -> AssumedTable:
     configured = attach.configured(servers)
     if configured.groups:
         return unknown("its quorums are hierarchical")
@@ -13,6 +15,11 @@ def _inspect(servers: Servers) -> AssumedTable:
     unsynced = any(config.get("forceSync") == "no" for config in configs.values()) or any(
         "-Dzookeeper.forceSync=no" in server.argv for server in servers.values()
     )
+    needs_sasl = any(
+        re.search(r"(sessionRequireClientSASLAuth|enforce\.auth\.enabled)\W+true", f"{configs[name]} {server.argv}")
+        for name, server in servers.items()
+    )
+    silent = "" if configured.states.keys() == servers.keys() else "its servers do not answer `srvr` without TLS"
     timings = [attach.timing(servers[name], configs[name]) for name in servers]
     return AssumedTable(
         settings={key: max(timing[key] for timing in timings) for key in timings[0]}
@@ -20,7 +27,7 @@ def _inspect(servers: Servers) -> AssumedTable:
         ports=tuple(sorted(configured.peer_ports)),
         client_ports=dict(configured.client_ports),
         status_ports={name: configured.client_ports[name] for name in configured.states},
-        no_clients="" if configured.states.keys() == servers.keys() else "its servers do not answer `srvr` without TLS",
+        no_clients="its servers require a login, which Onethrone's client cannot give" if needs_sasl else silent,
     )
 
 

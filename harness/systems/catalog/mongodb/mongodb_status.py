@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 else:
     from client import connect, mongod, option
 
+UNAUTHORIZED, NOT_YET_INITIALIZED = 13, 94
 HEARTBEAT_TIMEOUT_S = 10
 """The default, for which the bounds have room."""
 
@@ -29,7 +30,7 @@ def poll() -> None:
         try:
             status, hello = admin.command("replSetGetStatus", check=False), admin.command("isMaster")
             answer = {"state": status.get("myState", 0), "term": status.get("term"), "primary": hello.get("primary")}
-            print(json.dumps(answer) if status["ok"] or status["code"] != 13 else "unauthorized", flush=True)
+            print(json.dumps(answer) if status["ok"] or status["code"] != UNAUTHORIZED else "unauthorized", flush=True)
         except PyMongoError as error:
             print(type(error).__name__, flush=True)
 
@@ -58,7 +59,7 @@ def settings() -> None:
 
 def of_replica_set() -> dict[str, Any]:
     admin = connect(serverSelectionTimeoutMS=5000).admin
-    response = admin.command("replSetGetConfig", allowable_errors=["no replset config has been received"])
+    response = admin.command("replSetGetConfig", allowable_errors=[NOT_YET_INITIALIZED])
     if not response["ok"]:
         return {"unformed": True}
     config, me = response["config"], admin.command("isMaster").get("me")

@@ -1,0 +1,43 @@
+"""Prints the settings in force of the Kafka controller on this host.
+
+Each image writes its variables into the file that Kafka is started with.  They count only if that cannot be read.
+"""
+
+import json
+import re
+import sys
+
+from onethrone import on_host
+
+TIMEOUTS = ("fetch.timeout.ms", "election.timeout.ms", "election.backoff.max.ms", "request.timeout.ms")
+KEYS = {name: f"controller.quorum.{name}" for name in TIMEOUTS}
+KEYS["socket.connection.setup.timeout.max.ms"] = "socket.connection.setup.timeout.max.ms"
+
+
+def properties(process: on_host.Process) -> dict[str, str]:
+    text = "\n".join(process.read(word) for word in process.argv if word.endswith(".properties") and word[0] != "-")
+    variables = {re.sub("^KAFKA_(CFG_)?", "", name): value for name, value in process.env.items()}
+    written = dict(re.findall(r"(?m)^\s*([\w.]+)\s*[=:]\s*(.*\S)", text))
+    overrides = dict(word.split("=", 1) for word in process.options("--override"))
+    return (written or {name.lower().replace("_", "."): value for name, value in variables.items()}) | overrides
+
+
+def main() -> None:
+    processes = on_host.find_all("java", "kafka.Kafka")
+    config = next((own for own in map(properties, processes) if "process.roles" in own), None)
+    if config is None:
+        sys.exit("no process has a configuration with process.roles")
+    name = config.get("controller.listener.names", "CONTROLLER").partition(",")[0]
+    answer = {
+        "settings": {short.replace(".", "_"): int(config[key]) for short, key in KEYS.items() if key in config},
+        "ports": [int(port) for port in re.findall(rf"\b{re.escape(name)}://[^,]*:(\d+)", config.get("listeners", ""))],
+        "votes": "controller" in config["process.roles"],
+        "voters": config.get("controller.quorum.voters", "").count("@"),
+        "no_clients": "Onethrone has no client for Kafka",
+        "notes": ["the bound for Kafka follows from its documentation, and was never tried on a real Kafka"],
+    }
+    print(json.dumps(answer))
+
+
+if __name__ == "__main__":
+    main()

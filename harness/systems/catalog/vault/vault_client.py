@@ -1,0 +1,149 @@
+"""The client of Vault.  It runs on a server's host, and talks to that server, which forwards to the active one.
+
+Each value is a secret in the cubbyhole of its token, which needs no mount.
+
+python3 client.py serve           answer "write 7", "read 7" and "read_all", line by line
+python3 client.py init ADDRESS    initialize this server, and print its key, its root token and its URL
+python3 client.py join COUNT      join the first server, and wait until the cluster has that many voters
+python3 client.py ready, unseal, step_down, settings
+"""
+
+import contextlib
+import http.client
+import json
+import re
+import sys
+from functools import cache
+from typing import Any, NamedTuple
+
+from onethrone import on_host
+
+ERRORS = (OSError, ValueError, http.client.HTTPException)
+
+
+class Server(NamedTuple):
+    process: on_host.Process
+    config: str
+    port: int
+    has_tls: bool
+
+
+@cache
+def server() -> Server:
+    """This host's server.  Raises OSError until it listens."""
+    process = on_host.find("vault", "bao")
+    paths = [*process.options("-config"), *process.options("--config")]
+    config = re.sub(r"(?m)^\s*(#|//).*", "", "\n".join(process.read_all(path, ".hcl", ".json") for path in paths))
+    ports = [*map(int, re.findall(r'\baddress"?\s*[:=]\s*"[^"]*:(\d+)"', config)), 8200]
+    if (port := next((port for port in ports if port in process.ports), None)) is None:
+        raise on_host.NotRunning("vault does not listen yet")
+    is_plain = "-dev" in process.argv or re.search(r'(?i)tls_disable"?\s*[:=]\s*"?(1|t)', config)
+    return Server(process, config, port, not is_plain)
+
+
+def secrets() -> dict[str, str]:
+    """What `init` printed, or else the token in the server's environment."""
+    return dict(json.loads(on_host.init_output() or "{}")) or {"token": server().process.secret("VAULT_TOKEN")}
+
+
+def request(method: str, path: str, body: object = None) -> Any:
+    """Send one request.  Returns the decoded response, or None if there is no such secret."""
+    process, _, port, has_tls = server()
+    if has_tls:
+        import ssl
+
+        context = ssl._create_unverified_context()  # we have found the process that listens there
+        connection: Any = http.client.HTTPSConnection(process.address(port), port, context=context)
+    else:
+        connection = http.client.HTTPConnection(process.address(port), port)
+    with contextlib.closing(connection):
+        connection.request(method, f"/v1/{path}", body and json.dumps(body), {"X-Vault-Token": secrets()["token"]})
+        response = connection.getresponse()
+        answer = json.loads(response.read() or "{}")
+    if response.status == 404 and answer == {"errors": []}:
+        return None
+    if response.status not in (200, 204):
+        raise http.client.HTTPException(response.status, *answer.get("errors", ()))
+    return answer
+
+
+def answer(operation: str, value: str = "") -> list[str]:
+    if operation == "write":
+        request("PUT", f"cubbyhole/onethrone/{value}", {"value": value})
+        return []
+    if operation == "read":
+        return [value] if request("GET", f"cubbyhole/onethrone/{value}") else []
+    return list((request("LIST", "cubbyhole/onethrone/") or {"data": {"keys": []}})["data"]["keys"])
+
+
+def serve() -> None:
+    for line in sys.stdin:
+        try:
+            print("ok", *answer(*line.split()), flush=True)
+        except ERRORS as error:
+            in_doubt = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
+            print("info" if in_doubt else "fail", *str(error).split(), flush=True)
+
+
+def ready() -> None:
+    request("GET", "sys/seal-status")
+
+
+def init(address: str) -> None:
+    kind = "recovery" if request("GET", "sys/seal-status")["recovery_seal"] else "secret"
+    keys = request("PUT", "sys/init", {f"{kind}_shares": 1, f"{kind}_threshold": 1})
+    url = f"http{'s' * server().has_tls}://{address}:{server().port}"
+    print(json.dumps({"key": "".join(keys["keys"] or ()), "token": keys["root_token"], "url": url}))
+
+
+def unseal() -> None:
+    """A server that is joining stays sealed for a moment after it has taken the key."""
+    status = request("GET", "sys/seal-status")
+    if status["sealed"] and (
+        status["recovery_seal"] or request("PUT", "sys/unseal", {"key": secrets()["key"]})["sealed"]
+    ):
+        sys.exit("it is still sealed")
+
+
+def join(count: str) -> None:
+    """With `retry_join` it joins by itself.  A new server votes once autopilot has found it stable."""
+    if not request("GET", "sys/seal-status")["initialized"] and "retry_join" not in server().config:
+        request("PUT", "sys/storage/raft/join", {"leader_api_addr": secrets()["url"]})
+    unseal()
+    request("PUT", "sys/storage/raft/autopilot/configuration", {"server_stabilization_time": "1s"})
+    servers = request("GET", "sys/storage/raft/configuration")["data"]["config"]["servers"]
+    if sum(one["voter"] for one in servers) < int(count):
+        sys.exit("it has no vote yet")
+
+
+def step_down() -> None:
+    if request("GET", "sys/leader").get("is_self"):  # a standby would forward the request
+        request("PUT", "sys/step-down")
+
+
+def settings() -> None:
+    status, (process, config, port, _) = request("GET", "sys/seal-status"), server()
+    if status["storage_type"] != "raft":
+        print(json.dumps({"votes": False}))
+        return
+    multiplier = re.search(r'performance_multiplier"?\s*[:=]\s*"?([1-9]\d*)', config)
+    peer_ports = re.findall(r'cluster_addr(?:ess)?"?\s*[:=]\s*"[^"]*:(\d+)"', config)
+    peer_ports += re.findall(r":(\d+)$", process.env.get("VAULT_CLUSTER_ADDR", ""))
+    answer = {
+        "settings": {"raft_multiplier": int(multiplier[1]) if multiplier else 5},
+        "ports": [port, int([port + 1, *peer_ports][-1])],
+        "client_port": port,
+        "unformed": not status["initialized"],
+    }
+    if status["initialized"] and not secrets()["token"]:
+        answer["no_clients"] = "somebody else initialized it, and its servers have no VAULT_TOKEN"
+    if status["initialized"] and not status["recovery_seal"]:
+        answer["no_restart"] = "it would stay sealed, since Onethrone does not have its unseal keys"
+    print(json.dumps(answer))
+
+
+if __name__ == "__main__":
+    try:
+        globals()[sys.argv[1]](*sys.argv[2:])
+    except ERRORS as error:
+        sys.exit(" ".join(str(error).split()))
