@@ -102,12 +102,7 @@ def text_of(one: Service) -> str:
     paths += [path for folder in paths if folder.is_dir() for path in sorted(folder.glob("*.*"))[:FILES_MAX]]
     texts = [" ".join([*(container.entrypoint or ()), *(container.command or ())]), " ".join(check)]
     texts += map(sources.text_of, paths)
-    texts += [
-        file.content.decode(errors="replace")
-        for volume in container.volumes
-        for file in volume.files.values()
-       
-    ]
+    texts += [file.content.decode(errors="replace") for volume in container.volumes for file in volume.files.values()]
     return re.sub(r"\$\{?(\w+)\}?", lambda name: container.environment.get(name[1], name[0]), "\n".join(texts))
 
 

@@ -149,7 +149,8 @@ def fits(kind: type, value: object) -> bool:
     """Whether a server may give this value to a setting of this type (rule 2)."""
     if isinstance(value, str):
         return kind is str and WORD.fullmatch(value) is not None
-    return type(value) is kind or (kind, type(value)) == (float, int)
+    is_number = isinstance(value, int | float) and 0 <= value < 1e12
+    return is_number and (type(value) is kind or (kind, type(value)) == (float, int))
 
 
 def applied(document: Document, assumed: AssumedTable) -> Document:

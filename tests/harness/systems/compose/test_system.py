@@ -159,6 +159,18 @@ def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Pa
     assert (judged(path)["convergence"], profile(path).default_port) == (50.5, 4646)
 
 
+def test_kraft_has_a_bound_and_no_clients(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, 'system = "kraft"\nassumed.settings.fetch_timeout_ms = 9000\n')
+    assert (judged(path)["convergence"], profile(path).clients) == (65, None)
+
+
+def test_a_server_that_would_stay_down_is_not_killed(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, 'system = "vault"\nassumed = { no_restart = "sealed", no_clients = "no" }\n')
+    server = registry.create(str(path), None, Ensemble({f"n{n}": Node(f"n{n}", n) for n in (1, 2, 3, 4)})).server("n1")
+    assert (server.unsupported_faults["kill"], "pause" in server.unsupported_faults) == ("sealed", False)
+    assert ("durability" in judged(path), server.init) == (False, None)
+
+
 def test_no_container_can_replace_a_script_of_the_catalog(compose: Path, tmp_path: Path) -> None:
     path = system_file(compose, tmp_path, 'system = "nomad"\ninit = "true"\nassumed = {}\n')
     server = registry.create(str(path), None, Ensemble({f"n{n}": Node(f"n{n}", n) for n in (1, 2, 3, 4)})).server("n1")
