@@ -158,7 +158,7 @@ class Script:
 
     def _suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
         primary = self.context.primary
-        return usual if primary is None else templates.with_deciders(usual, primary.apart)
+        return usual if primary is None else templates.with_deciders(usual, self.context.servers, primary.apart)
 
     def begin(self) -> None:
         """Begins a scenario, at time 0."""

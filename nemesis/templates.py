@@ -40,8 +40,8 @@ def alone() -> list[FaultTemplate]:
     return [template for kind in KINDS.values() for template in kind.alone]
 
 
-def with_deciders(usual: Sequence[FaultTemplate], deciders: int) -> list[FaultTemplate]:
-    """These templates for a primary with so many deciders on hosts of their own.
+def with_deciders(usual: Sequence[FaultTemplate], servers: int, deciders: int) -> list[FaultTemplate]:
+    """These templates for so many servers, with so many deciders on hosts of their own.
 
     What hits a follower also hits a decider, and what hits all links of the leader also hits only those to the
     deciders.  A service gets no fault for which it would have to be prepared.
@@ -52,7 +52,7 @@ def with_deciders(usual: Sequence[FaultTemplate], deciders: int) -> list[FaultTe
     def is_possible(template: FaultTemplate) -> bool:
         kind = KINDS[template.kind]
         if role_of(template.targets) != STORE and template.shape != FROM_STORE:
-            return True
+            return servers + deciders >= 3 or template.shape not in ("bridge", "majorities-ring")
         is_plain = kind.hits_services and not any(backend.is_prepared for backend in kind.backends)
         return is_plain and deciders >= (3 if template.targets == "minority" else 1)
 

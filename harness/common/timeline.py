@@ -16,6 +16,7 @@ The rules:
 4.  An op whose value does not have the checker's type changes nothing.  No op is modified.
 5.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `lease_leaderships`.
 6.  `roster` says who is a member when.
+7.  A service reports nothing.  It runs, unless a verified fault holds it down or it has exited by itself.
 
     >>> timeline = Timeline()
     >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
@@ -36,7 +37,7 @@ import contextlib
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -57,6 +58,7 @@ from onethrone.checker.schema import (
     Phase,
     Reconfigure,
     RunOp,
+    ServiceEvent,
     Started,
     Stopped,
     Want,
@@ -79,6 +81,9 @@ _CANDIDATE_OPS: dict[str, type[msgspec.Struct]] = {
     "stopped": Stopped,
 }
 _VERSION = re.compile(r"\w[\w.+~-]{0,39}")
+
+RUNNING: Final = "OBSERVING"
+"""The role of a service that runs."""
 
 PHASE_NAMES = {"calm": "warm-up", "majority": "majority recovery", "everyone": "full recovery"}
 """What people read in place of a phase's name in the history."""
@@ -253,6 +258,9 @@ class Timeline:
         """What people call some of the groups."""
         self.transitions: dict[str, list[Transition]] = {}
         """By host, in the order of the ensemble but with candidates first; each list in the order of time."""
+        self.services: dict[str, list[Transition]] = {}
+        """Likewise for the deciders that are services, and for each other service once a fault was aimed at it."""
+        self._exited: set[str] = set()
         self.leaderships: list[Leadership] = []
         self.lease_leaderships = LeaseLeaderships(LeaseTerms("none", 0, 0, 0))
         """Those of the candidates for a lease; the leaderships are then the store's."""
@@ -278,6 +286,11 @@ class Timeline:
         for op in ordered(ops):
             timeline.feed(op)
         return timeline
+
+    @property
+    def lanes(self) -> dict[str, list[Transition]]:
+        """The transitions of every host that is worth showing."""
+        return self.transitions | self.services
 
     @property
     def words(self) -> Vocabulary:
@@ -423,6 +436,12 @@ class Timeline:
             self.roster = Roster(Membership.of(self.run))
             self.lease_leaderships = LeaseLeaderships(self.run.lease) if self.run.lease else self.lease_leaderships
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
+            self._update_services(op, self.run.deciders)
+        elif op.f in ("service-exited", "service-started") and self.run:
+            name = typed(fields, ServiceEvent).service
+            hosts = [host for host, entry in self.run.services.items() if entry.name == name]
+            (self._exited.update if op.f == "service-exited" else self._exited.difference_update)(hosts)
+            self._update_services(op, ())
         elif op.f == "group":
             group = typed(fields, GroupOp)
             self.members[group.group] = group.members
@@ -478,11 +497,25 @@ class Timeline:
         self._forget()
         return [*events]
 
+    def _update_services(self, op: Op, shown: Iterable[str]) -> None:
+        """Applies rule 7.  Those that are `shown` get a lane, if they are services."""
+        for host in shown:
+            if self.run and host in self.run.services:
+                self.services.setdefault(host, [Transition(host, 0, 0, RUNNING)])
+        faults = self.faults.values() if self.services else ()
+        holding = [one for one in faults if one.outcome == "verified" and one.until is None]
+        why_down = dict.fromkeys(self._exited, "it exited by itself")
+        why_down |= {host: f"{fault.kind} ({fault.id})" for fault in holding for host in fault.takes_down}
+        for host, states in self.services.items():
+            if (host in why_down) != (states[-1].role == "down"):
+                role = "down" if host in why_down else RUNNING
+                states.append(Transition(host, op.time, op.index, role, why_down.get(host, "")))
+
     def _forget(self) -> None:
         if self._window_ns is None:
             return
         oldest = self.now - self._window_ns
-        for transitions in self.transitions.values():
+        for transitions in self.lanes.values():
             older = bisect_right(transitions, oldest, key=lambda transition: transition.time) - 1
             del transitions[: max(0, older, len(transitions) - WINDOW_TRANSITIONS_MAX)]
         self.leaderships = [span for span in self.leaderships if self.until(span) >= oldest]
@@ -513,6 +546,7 @@ class Timeline:
         fault.error = op.error or fault.error
         if op.type != "invoke":
             fault.in_doubt = op.type == "info" and value.step != "arm"
+        self._update_services(op, fault.targets)
         if (value.step, op.type, fault.outcome) == ("start", "ok", "verified"):
             for host in fault.takes_down:
                 if host in self.leaders.latest:

@@ -98,6 +98,8 @@ class _Run:
         self.logs.read(self.folder, self.timeline)
         self.reader_notes = reader.notes
         self.hosts = {host: self._host(host) for host in self.timeline.transitions}
+        self.lanes = {host: self._host(host) for host in self.timeline.lanes}
+        """The `hosts`, and then the services that the timeline shows."""
 
     def _collect(self, ops: Iterable[Op], proof_indexes: set[int]) -> Iterator[Op]:
         """Collects what needs no sorting, and yields the ops that do."""
@@ -117,8 +119,11 @@ class _Run:
 
     def _host(self, host: str) -> dict[str, str]:
         server = as_dict(as_dict(self.header.get("ensemble")).get(host))
+        is_service, run = host in self.timeline.services, self.timeline.run
+        if is_service and run and host in run.deciders:
+            server = server | {"role": "decider"}
         return {
-            "name": visible(host),
+            "name": visible(format_value(server.get("name")) if is_service else host),
             "sid": format_value(server.get("sid")),
             "role": format_value(server.get("role")) or "participant",
             "address": format_value(server.get("address")),
@@ -216,8 +221,8 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "data": run_data(timeline, lanes, opening, rows, on_timeline)
-        | group_data(timeline, list(run.hosts), lanes, links, outages)
-        | {"hosts": list(run.hosts.values()), "ops": run.lines.columns()}
+        | group_data(timeline, list(run.lanes), lanes, links, outages)
+        | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write)}
         | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
@@ -387,7 +392,7 @@ def _other_group(
     timeline.transitions = {host: [] for host in run.hosts}
     for op in ordered(ops):
         timeline.feed(op)
-    timeline.now = run.timeline.now
+    timeline.now, timeline.services = run.timeline.now, run.timeline.services
     table = table_of(ops, timeline)
-    data = group_data(timeline, list(run.hosts), lanes, connectivity(table, timeline), account.outages(table))
+    data = group_data(timeline, list(run.lanes), lanes, connectivity(table, timeline), account.outages(table))
     return data, election_view(timeline, table, run.logs, violations, rows_max)

@@ -55,7 +55,7 @@ def fault_name(fault: InjectedFault) -> str:
         return f"{fault_noun(fault)} of {' by '.join(fault.targets)}"
     effect = KINDS[fault.kind].effect if fault.kind in KINDS else ""
     preposition = {"degraded": "at", "clock": "on", "disk": "on", "names": "on"}.get(effect, "of")
-    preposition = "on" if fault.parameters.get("corrupts") else preposition
+    preposition = "on" if fault.parameters.get("corrupts") or fault.parameters.get("process") else preposition
     return fault_noun(fault) + (f" {preposition} {join_names(fault.targets)}" if fault.targets else "")
 
 
@@ -64,6 +64,7 @@ def fault_noun(fault: InjectedFault) -> str:
     if change := fault.parameters.get("change"):
         return f"{fault.kind.replace('-', ' ')} {change}"
     noun = kind_noun(fault.kind).removesuffix(" of a member")
+    noun += f" of {program}" if (program := fault.parameters.get("process")) else ""
     return noun + (f" (port {port})" if (port := fault.parameters.get("port")) else "")
 
 

@@ -172,7 +172,13 @@ class RunStatus:
             if self.timeline.has_roster:
                 server = server._replace(member=self.timeline.roster.statuses[host][-1].status)
             servers[host] = server
-        return servers
+        return servers | {host: self._as_service(host) for host in self.timeline.services}
+
+    def _as_service(self, host: str) -> ServerStatus:
+        run, state = self.timeline.run, self.timeline.services[host][-1]
+        assert run is not None
+        role, name = "decider" if host in run.deciders else "service", run.services[host].name
+        return ServerStatus(host, run.sid(host), False, "" if name == host else name, state_kind(state), role)
 
     def _as_candidate(self, server: ServerStatus) -> ServerStatus:
         states = self.timeline.candidate_states(server.host, self.now)
@@ -245,7 +251,7 @@ class RunStatus:
 
     def intervals(self, host: str, since: int, until: int) -> Iterator[Interval]:
         """The states of a server within this part of the run."""
-        states = [(state.time, state_kind(state), state.epoch) for state in self.timeline.transitions[host]]
+        states = [(state.time, state_kind(state), state.epoch) for state in self.timeline.lanes[host]]
         if host in self.timeline.candidates:
             doings = self.timeline.candidate_states(host, self.now)
             states = [(state.time, state.doing, _token(state)) for state in doings]

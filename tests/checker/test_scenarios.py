@@ -11,6 +11,7 @@ import pytest
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.signs import SIGNS
 from onethrone.nemesis.scenarios import Sign
+from tests.checker.primary_story import PrimaryStory
 from tests.checker.story import Story, cut
 
 
@@ -137,10 +138,31 @@ def change_at_deposed(story: Story, hits: bool) -> None:
     remove(story, "n3", 6, "info", via="n1" if hits else "n2")
 
 
+def deciders_out(story: PrimaryStory, hits: bool) -> None:
+    story.fault("f1", "pause", [{"paused": ["d1", "d2"] if hits else ["d1"]}], 5, 9, scenario="it.1")
+
+
+def decider_with_primary(story: PrimaryStory, hits: bool) -> None:
+    sides = ("n1 d1", "n2 d2 d3") if hits else ("n1", "n2 d1 d2 d3")
+    story.fault("f1", "partition", cut(*sides), 5, 9, scenario="it.1")
+
+
+def decider_lost(story: PrimaryStory, hits: bool) -> None:
+    story.fault("f1", "kill", [{"down": ["d1"]}], 3, 9 if hits else 6, scenario="it.1")
+    kill(story, "n1", 5, 9)
+    story.promote("n2", 7)
+
+
+def lagging_replica(story: PrimaryStory, hits: bool) -> None:
+    story.fault("f1", "partition", cut("n1", "n2"), 3, 6 if hits else 4, scenario="it.1")
+    kill(story, "n1", 5, 9)
+
+
 @pytest.mark.parametrize("hits", [True, False])
 @pytest.mark.parametrize("sign", SIGNS)
 def test_a_scenario_is_reached_only_if_the_history_shows_its_point(sign: str, hits: bool, tmp_path: Path) -> None:
-    story = led_by_n1(sign)
+    is_of_primary = sign.startswith(("decider", "lagging"))
+    story = PrimaryStory(2, {"scenarios": {"it": [sign]}}) if is_of_primary else led_by_n1(sign)
     tell: Callable[[Story, bool], None] = globals()[sign.replace("-", "_")]
     tell(story, hits)
     story.end(at=40)

@@ -5,10 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS, Fault, default_kinds, resolve
 from onethrone.nemesis.limits import Limits, within
-from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.targets import ClusterView, pick, rng_of
+from onethrone.nemesis.name_rounds import NAME_KINDS
+from onethrone.nemesis.schedule import Schedule, parse
+from onethrone.nemesis.script import SUPPORTING, Context, Primary
+from onethrone.nemesis.targets import ClusterView, hosts_of, pick, rng_of
+from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 MEMBERS, STORE = ("db1", "db2"), ("s1", "s2", "s3")
 VIEW = ClusterView(MEMBERS, leader="db2", services=(*STORE, "proxy"), deciders=STORE)
@@ -87,3 +91,49 @@ def test_max_down_holds_for_members_and_services_separately(faults: list[tuple[s
     lines = [Fault(f"f{n}", kind, 1, 1, targets, shape) for n, (kind, targets, shape) in enumerate(faults)]
     schedule = Schedule.storm_only(lines, servers=2, end_s=3)
     assert bool(within(schedule, Limits(1), MEMBERS, services=VIEW.services, deciders=STORE)[1]) == refused
+
+
+# ---- storms ----------------------------------------------------------------------------------------------------------
+
+USUAL = [kind for kind in default_kinds() if kind not in NAME_KINDS]
+PATRONI = Context(2, USUAL, SUPPORTING, ("elected",), detect_s=30.0, recovery_s=80.0, primary=Primary(3, agent="a"))
+
+
+def scenarios_of(schedule: Schedule) -> list[str]:
+    return [name.partition(".")[0] for name in dict.fromkeys(fault.scenario for fault in schedule.faults) if name]
+
+
+def test_a_default_storm_has_time_for_a_held_failover_and_faults_of_the_deciders() -> None:
+    cursor = ScheduleCursor(storm.draw(1, PATRONI, storm.primary_s(30.0)))
+    while (entry := cursor.next) is not None:  # each wait takes about as long as a server needs to rejoin
+        cursor.advance(15.0 if entry.step == WAIT else 0.0)
+    ran = cursor.recorded()
+    assert (ran.faults[0].kind, ran.faults[0].targets, ran.faults[0].until) == ("kill", "leader", "converged")
+    assert scenarios_of(ran)[:4] == ["dead-primary", "primary-loses-deciders", "deciders-down", "frozen-agent"]
+    assert [(fault.targets, fault.shape) for fault in ran.faults if fault.for_s is None] == [("leader", "isolate")]
+
+
+@pytest.mark.parametrize(
+    ("primary", "view"),
+    [
+        (Primary(3), VIEW),
+        (Primary(1), replace(VIEW, deciders=("s1",))),
+        (Primary(3, are_members=True), BESIDE),
+        (Primary(), ClusterView(MEMBERS, leader="db2")),
+    ],
+)
+def test_every_drawn_fault_is_possible_with_these_deciders(primary: Primary, view: ClusterView) -> None:
+    drawn = storm.draw(1, PATRONI._replace(servers=len(view.servers), primary=primary), 9000.0)
+    assert parse(drawn.to_json()) == drawn
+    assert not {"stale-voter", "split-vote", "frozen-agent"}.intersection(scenarios_of(drawn))
+    assert drawn.missing_roles(len(view.servers), 0, len(view.deciders)) == drawn.unwatched(view) == []
+    for fault in (fault for fault in drawn.faults if "@" not in fault.targets and not fault.when):
+        assert resolve(fault, view, 1).hosts, fault
+        if set(hosts_of(fault.targets, view)).intersection(view.services):
+            assert not any(backend.is_prepared for backend in KINDS[fault.kind].backends), fault
+
+
+def test_a_storm_leaves_most_deciders_up_if_only_one_may_be_down() -> None:
+    names = scenarios_of(storm.draw(1, PATRONI._replace(max_down=1), 2000.0))
+    assert "failover-without-decider" in names
+    assert "deciders-down" not in names

@@ -8,7 +8,7 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
 import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
-import { doingOf, isCandidate, isOnlyStore, isStore } from './lease.js';
+import { doingOf, isCandidate, isOnlyStore, isService, isStore } from './lease.js';
 import { used } from './legend.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
@@ -71,6 +71,7 @@ const labelsOf = (lane, k) => {
   const { words } = run;
   const role = roleOf(lane.s[k]);
   if (isCandidate(lane)) return [doingOf(role) + epochOf(lane.e[k]), doingOf(role)];
+  if (isService(lane)) return ['running'];
   if (isOnlyStore(lane)) return isEstablished(lane.s[k]) ? ['serving'] : [];
   const epoch = lane.e[k] < 0 ? '' : `${words.epoch} ${lane.e[k]}`;
   const withEpoch = (text) => (epoch ? [`${text} · ${epoch}`] : []);

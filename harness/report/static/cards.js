@@ -124,6 +124,12 @@ const stateCard = (lane, k, whole) => {
   return card(title, rows, role === STARTING ? '' : lookUp(rest.texts, lane.w[k]));
 };
 
+const serviceCard = (lane, k) => {
+  const doing = roleOf(lane.s[k]) === DOWN ? 'down' : 'running';
+  const rows = spanRows(lane.t[k], k + 1 < lane.n ? lane.t[k + 1] : run.end);
+  return card(`${lane.host.name}: ${doing}`, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
+};
+
 /* The card of a hit of pointer.js. `whole`: do not shorten it. */
 const cardOf = (hit, whole) => {
   if (hit.limit) return card('A limit of every lease', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
@@ -146,6 +152,7 @@ const cardOf = (hit, whole) => {
   if (hit.gap) return card(run.wording.gap, spanRows(...hit.gap));
   if (hit.leadership) return (run.lease ? actingCard : leadershipCard)(hit.leadership);
   if (hit.fault) return faultCard(hit.fault);
+  if (isService(hit.lane)) return serviceCard(hit.lane, hit.k);
   return isCandidate(hit.lane) ? candidateCard(hit.lane, hit.k) : stateCard(hit.lane, hit.k, whole);
 };
 

@@ -1,7 +1,7 @@
 /* The state of the cluster at one instant: links, servers and the healthy majority.
 
    It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
-import { doingOf, isCandidate, isOnlyStore } from './lease.js';
+import { doingOf, isCandidate, isOnlyStore, isService } from './lease.js';
 import { describeMember, isOutside, memberAt } from './roster.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES } from './run.js';
 import { epochOf, hostOf, run, stateOf } from './run.js';
@@ -50,6 +50,7 @@ export const describeState = (lane, t, cluster) => {
   const faults = member && member.status !== 'voter' ? [describeMember(member)] : [];
   for (const [kind, text] of [
     ['paused', 'paused'],
+    ['program', 'one program stopped'],
     ['clock', 'clock skewed'],
     ['disk', 'disk stuck'],
     ['cpu', 'CPU throttled'],
@@ -60,6 +61,7 @@ export const describeState = (lane, t, cluster) => {
   // What a probe sees may act while the candidate's process is down.
   if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
   if (isDown(lane, t, cluster)) return isOutside(lane, t) ? faults : ['down', ...faults];
+  if (isService(lane)) return ['running', ...faults];
   if (isOnlyStore(lane)) return [state.established ? 'store, serving' : 'store, starting', ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
   const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;

@@ -6,7 +6,7 @@ import { clusterAt, describeLinks, describeState, isDown, possibly } from './con
 import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
 import { describeLeader, whyUnknown } from './incident.js';
-import { describeActing, isStore } from './lease.js';
+import { describeActing, isService, isStore } from './lease.js';
 import { isOutside } from './roster.js';
 import { FOLLOWING, PAUSED, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
@@ -128,7 +128,10 @@ const describeLease = (t, cluster) => {
 const describeMajority = (t, cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
   if (!cluster.majority) return `No majority is up and connected, so no ${run.words.leader} is required.`;
-  const isWhole = run.lanes.every((lane) => isInMajority(lane, cluster) || isOutside(lane, t));
+  const isSound = (lane) => !isDown(lane, t, cluster) && !describeLinks(lane, cluster);
+  const isWhole = run.lanes.every((lane) =>
+    isService(lane) ? isSound(lane) : isInMajority(lane, cluster) || isOutside(lane, t),
+  );
   if (isWhole) return `All ${run.roster ? 'members are up and connected' : 'servers are up, and no link is cut'}.`;
   return `A majority is up and connected: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };

@@ -13,7 +13,9 @@ const WIDTH_MIN = 3;
 const LAST_ACT = 1e6; // the sure overlap ends one act before the last one; that sliver gets its color too
 
 export const isCandidate = (lane) => lane.host.role === 'candidate';
-export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane);
+/* A service reports nothing: it runs, or is down. */
+export const isService = (lane) => ['service', 'decider'].includes(lane.host.role);
+export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane) && !isService(lane);
 /* A store of one server has no elections to speak of. */
 export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
 

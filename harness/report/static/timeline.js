@@ -10,7 +10,7 @@ import { duration, timestamp } from './formatting.js';
 import { drawFaults, faultsTop, layoutFaults } from './faults.js';
 import { drawLane, layoutLane } from './lanes.js';
 import { drawLeaderships } from './leaderships.js';
-import { drawOverlaps, isStore } from './lease.js';
+import { drawOverlaps, isService, isStore } from './lease.js';
 import { showLegend } from './legend.js';
 import { drawNotes, layoutNotes, notesTop } from './notes.js';
 import { drawOverview, layoutOverview } from './overview.js';
@@ -22,6 +22,9 @@ import { drawWith, selection, view, xOf } from './view.js';
 const SPANS_TOP = AXIS + PHASE;
 let leadersTop = 0;
 const shortened = new Map(); // the names as they fit into the gutter
+
+/* The lanes of a store and of services stand apart, below the others. */
+const isBeside = (lane) => isStore(lane) || isService(lane);
 
 export const isOnLeaders = (y) => y >= leadersTop && y < leadersTop + BAR;
 /* The row of spans of violations at `y`; -1: none. */
@@ -39,7 +42,7 @@ export const layoutTimeline = () => {
   shortened.clear();
   leadersTop = layoutFaults(layoutNotes(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3)));
   let y = leadersTop + BAR + 2 * GAP + 2;
-  const firstStore = run.lanes.find(isStore);
+  const firstStore = run.lanes.find(isBeside);
   for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
   size.height = layoutClients(y + 4) + 4;
   size.scale = window.devicePixelRatio || 1;
@@ -81,7 +84,7 @@ const drawGutter = () => {
     ctx.fillStyle = colors.ink;
     ctx.fillRect(4, lane.y, 3, BAR);
   }
-  const firstStore = run.lanes.find(isStore);
+  const firstStore = run.lanes.find(isBeside);
   ctx.fillStyle = colors.line;
   if (firstStore) ctx.fillRect(0, firstStore.y - GAP - 1, size.width, 1);
   drawClientsGutter();

@@ -43,7 +43,7 @@ def table_of(history: Iterable[Op], timeline: Timeline) -> Table:
 
 def connectivity(table: Table, timeline: Timeline) -> dict[str, Any]:
     """The columns for the timeline's group, from its table."""
-    lanes = {host: lane for lane, host in enumerate(timeline.transitions)}
+    lanes = {host: lane for lane, host in enumerate(timeline.lanes)}
     effects, ups, majorities = sorted(_levels(table)), sorted(_ups(table, lanes)), _majorities(table, lanes)
     times = sorted(change[0] for changes in (effects, ups, majorities) for change in changes)
     until = times[CHANGES_MAX] if len(times) > CHANGES_MAX else table.record.unreadable_at

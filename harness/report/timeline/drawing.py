@@ -38,7 +38,7 @@ def run_data(
     timeline: Timeline, lanes: Lanes, opening: Story, violations: Sequence[ViolationRow], on_timeline: Mapping[str, int]
 ) -> Row:
     """What all groups share.  `on_timeline` has the groups that the page can show; any other is group -1."""
-    lane_of = {host: lane for lane, host in enumerate(timeline.transitions)}
+    lane_of = {host: lane for lane, host in enumerate(timeline.lanes)}
     groups = [None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for row in violations]
     blamed = {line.fault for line in opening.lines}
     notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
@@ -83,7 +83,9 @@ def group_data(
     bars = [(own.epoch, hosts.index(own.host), own.since, timeline.until(own)) for own in leaderships]
     members = timeline.members.get(timeline.group or "", hosts)
     return {
-        "members": [lane for lane, host in enumerate(hosts) if host in members or timeline.has_roster],
+        "members": [
+            lane for lane, host in enumerate(hosts) if host in (*members, *timeline.services) or timeline.has_roster
+        ],
         "lanes": lanes.columns(timeline, hosts),
         **leader_row(bars, outages),
         "connectivity": links,

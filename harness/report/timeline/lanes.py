@@ -32,7 +32,7 @@ class Lanes:
         self.texts = StringTable(TEXT_BYTES_MAX)
         self.evidence = StringTable(EVIDENCE_BYTES_MAX)
         # If the tables fill up, the end of the run loses its texts, and not the last server.
-        everything = (state for transitions in timeline.transitions.values() for state in transitions)
+        everything = (state for transitions in timeline.lanes.values() for state in transitions)
         for state in sorted(everything, key=lambda state: state.time):
             self.texts.add(_vote(state.vote))
             self.texts.add(state.reason)
@@ -44,7 +44,7 @@ class Lanes:
         return [
             self._candidate_columns(timeline, host)
             if host in candidates
-            else self._columns(timeline.transitions.get(host, []))
+            else self._columns(timeline.lanes.get(host, []))
             for host in hosts
         ]
 
