@@ -3,11 +3,12 @@ import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
 import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
-import { doingOf, isCandidate } from './lease.js';
+import { doingOf, isCandidate, isService } from './lease.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
 import { describeMember } from './roster.js';
-import { LOOKING, PHASES, STARTING, epochOf, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
+import { DOWN, LOOKING, PHASES, STARTING } from './run.js';
+import { epochOf, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
 const EVIDENCE_MAX = 260;
 const tip = byId('tip');

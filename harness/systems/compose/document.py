@@ -175,7 +175,7 @@ def inspected(
 def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable) -> Recognized:
     """What to add to the file, given what the tier's servers have shown."""
     notes = [*assumed.notes]
-    notes += [f"{log.name} only observes, so no fault hits it" for log in tier.observers]
+    notes += [f"{log.name} only observes, so no default fault hits it" for log in tier.observers]
     notes += [
         f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
         for other in recognition.tiers(logs)
