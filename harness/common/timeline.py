@@ -546,7 +546,7 @@ class Timeline:
         fault.error = op.error or fault.error
         if op.type != "invoke":
             fault.in_doubt = op.type == "info" and value.step != "arm"
-        self._update_services(op, fault.targets)
+        self._update_services(op, [*fault.targets, *fault.takes_down])
         if (value.step, op.type, fault.outcome) == ("start", "ok", "verified"):
             for host in fault.takes_down:
                 if host in self.leaders.latest:

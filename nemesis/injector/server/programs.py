@@ -30,6 +30,7 @@ from onethrone.nemesis.injector.triggers import Later
 SEARCH_S = 0.2
 """Seconds between two searches for the program's processes."""
 _INTERPRETER = re.compile(r"(python|pypy|perl|ruby|node)[0-9.]*|(ba|da)?sh")
+_CODE_FOLLOWS = re.compile(r"-[a-zA-Z]*[ce]")
 _RESUME_THEIR_CHILD = {"su", "sudo", "runuser"}
 
 
@@ -41,8 +42,9 @@ def names_of(pid: int) -> set[str]:
     except OSError:
         return set()
     command = os.path.basename(words[0].partition(" ")[0]).rstrip(":")
-    scripts = [word for word in words[1:] if not word.startswith("-")] if _INTERPRETER.fullmatch(command) else []
-    script = os.path.basename(scripts[0]) if scripts and "-c" not in words[1:2] else ""
+    arguments = words[1:] if _INTERPRETER.fullmatch(command) else []
+    first = next((word for word in arguments if not word.startswith("-") or _CODE_FOLLOWS.fullmatch(word)), "")
+    script = "" if first.startswith("-") else os.path.basename(first)
     return {name, command, script, os.path.splitext(script)[0]} - {""}
 
 

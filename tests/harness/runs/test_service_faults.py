@@ -30,7 +30,7 @@ def test_what_no_service_can_have_is_refused(
     fault: dict[str, object], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (schedule := tmp_path / "schedule.json").write_text(json.dumps({"faults": [fault]}))
-    code, _, errors = command(capsys, "run", "--system", TOY, "--schedule", schedule, "--dry-run")
+    code, _, errors = command(capsys, "run", "--system", TOY, "--hosts", "lab:2", "--schedule", schedule, "--dry-run")
     assert (code, problem in errors) == (254, True), errors
 
 
