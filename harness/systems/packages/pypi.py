@@ -170,7 +170,7 @@ def install(requirement: str, version: str, host: Platform, folder: Path) -> Con
         try:
             _pip(subject, "install", *options, pinned, markers=markers)
         except UnavailableProgram:
-            _pip(subject, "wheel", "--quiet", "--wheel-dir", wheels, pinned, markers=markers)
+            _pip(subject, "wheel", "--quiet", "--use-pep517", "--wheel-dir", wheels, pinned, markers=markers)
             subject += f" for Python {host.python} on {host.machine}"
             _pip(subject, "install", *options, "-f", wheels, pinned, markers=markers)
     for script in folder.glob("bin/*"):
