@@ -29,6 +29,7 @@ class Installation:
         self._cluster = cluster
         self._seed = seed
         self._step_down_s = step_down_s
+        self._has_agent = bool((replication := system.profile().replication) and replication.agent)
         self.directory = directory
         self.folders = {
             host: SharedFolder(remote, cluster.privilege[host], directory) for host, remote in cluster.remotes.items()
@@ -107,6 +108,7 @@ class Installation:
             "supervisor": command.takes_wrappers,
             "reports_peers": bool(self._cluster.services),
             "step_down_s": self._step_down_s,
+            "stops_its_daemons": self._has_agent,  # our SIGTERM would keep a primary's last writes from its replicas
         }
         snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
         if snapshots or host in self._cluster.hosts_with(SECCOMP):

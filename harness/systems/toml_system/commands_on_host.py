@@ -66,6 +66,7 @@ TICKS_S = (0.25, 1, 2, 4, 8, 16)
 LINGER_S = 2.0
 """Seconds that the rest of the session has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
+WAIT_NOT_THREAD = 0x20000000
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
 FOLLOW_PERIOD_S = 0.02
 """Seconds between reads of a server's own log file, where the kernel does not announce its changes."""
@@ -404,11 +405,20 @@ def stop_others() -> None:
     signal_others(signal.SIGKILL)
 
 
+def reap_daemons(server: int) -> None:
+    """A server may wait for a daemon of its own to vanish.  Our other threads wait for their own children."""
+    with contextlib.suppress(OSError):
+        options = os.WEXITED | os.WNOHANG | os.WNOWAIT | WAIT_NOT_THREAD
+        while (child := os.waitid(os.P_ALL, 0, options)) and child.si_pid != server:
+            os.waitpid(child.si_pid, 0)
+
+
 def supervise(server: subprocess.Popen[bytes]) -> None:
     """Wait until the server exits.  Kill it if it prints too much."""
     while server.poll() is None:
         with contextlib.suppress(subprocess.TimeoutExpired):
             server.wait(LOG_PERIOD_S)
+        reap_daemons(server.pid)
         if os.fstat(1).st_size > LOG_MAX:
             log_event(ended=f"the server's log, including the answers to polls, is over {LOG_MAX >> 20} MB")
             server.kill()

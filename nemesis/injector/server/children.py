@@ -5,7 +5,8 @@ was accepted.  We hold a pidfd for each.  From Linux 6.15 on, that has the exit 
 
 The rules:
 
-1.  An exit with 0 or by SIGTERM is not reported: that is how a system stops its own children.
+1.  An exit with 0 or by SIGTERM is not reported: that is how a system stops its own children.  Nor is any
+    other exit code, without a panic, of a child that does not listen: that is how PostgreSQL ends a session.
 2.  Without a status, only the death of a listener is reported.  Its last lines may still show an abort.
 3.  A death is reported after FOLLOW_S.  If the server exits by itself meanwhile, that is the same exit.
 """
@@ -93,12 +94,14 @@ class Children:
         self._forget(process)
         code = None if status is None else os.waitstatus_to_exitcode(status)
         is_usual = code in (0, -signal.SIGTERM, 128 + signal.SIGTERM) or (code is None and not child.listens)
-        if is_usual or self._codes.count(code) >= REPEATS_MAX:
+        ending = exits.inspect(self._definition, code or 0, self._offsets[0])
+        ends_a_session = not child.listens and 0 < (code or 0) < 128 and not exits.has_panic(ending)
+        if is_usual or ends_a_session or self._codes.count(code) >= REPEATS_MAX:
             return
         self._codes.append(code)
         fields = {"pid": process.pid, "program": child.program, "host_time": time.monotonic_ns()}
-        ending = {} if code is None else {"how": "signal" if code < 0 else "exit", "code": abs(code)}
-        self._deaths.append({**fields, **ending, **exits.inspect(self._definition, code or 0, self._offsets[0])})
+        how = {} if code is None else {"how": "signal" if code < 0 else "exit", "code": abs(code)}
+        self._deaths.append({**fields, **how, **ending})
 
     def _forget(self, process: linux.Identity) -> None:
         if (pidfd := self._watched.pop(process).pidfd) is not None:

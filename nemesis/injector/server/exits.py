@@ -46,6 +46,11 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     return {name: value for name, value in fields.items() if value}
 
 
+def has_panic(fields: dict[str, Any]) -> bool:
+    """Whether the result of `inspect` quotes one."""
+    return any(_PANIC.match(line) for line in fields.get("last_lines", ()))
+
+
 def last_lines(definition: dict[str, Any], offset: int) -> list[str]:
     """The end of the output of the process that began to write at byte `offset`."""
     return _tail(definition["stdout"], offset)[-MATCHED_LINES:]

@@ -136,6 +136,12 @@ class ProcessTree:
                 signalled[process.identity] = process
         return list(signalled.values())
 
+    def terminate(self, daemons: bool = True) -> None:
+        """SIGTERM.  Without `daemons` only to the first process's session, which then stops them in its own order."""
+        for process in self.members():
+            if daemons or self.first is None or process.session == self.first.pid:
+                linux.send(process.identity, signal.SIGTERM)
+
     def running(self, held: Sequence[int] = ()) -> list[int]:
         """The members that are not stopped.
 

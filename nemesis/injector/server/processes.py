@@ -155,7 +155,7 @@ class ServerProcess:
         escalated = False
         if how == "stop":
             if not self._container.stop():
-                self.tree.signal(signal.SIGTERM)
+                self.tree.terminate(daemons=not self.definition.get("stops_its_daemons"))
             until = time.monotonic() + self._stop_s
             while self._is_alive() and self.proc == proc and time.monotonic() < until:
                 yield 0.005

@@ -56,6 +56,13 @@ def test_a_daemon_does_not_outlive_the_command_that_started_it() -> None:
         server.wait(lambda: subprocess.run(state, capture_output=True, check=False).stdout.strip()[:1] in (b"", b"Z"))
 
 
+def test_a_daemon_that_has_exited_vanishes_while_the_server_runs() -> None:
+    """Patroni waits for that, after it has stopped PostgreSQL."""
+    start = "pid=$(setsid true & echo $!); while test -e /proc/$pid; do sleep 0.05; done; exit 7"
+    with running(sys.executable, start) as server:
+        assert server.process.wait(30) == 7
+
+
 def test_log_files_that_cannot_be_read_are_named(python: str) -> None:
     start = "touch server.log good secret; chmod 0 secret; mkdir logs"
     with running(python, start, log_files=["sever.log", "good", "secret", "logs", "nowhere/x"]) as server:

@@ -100,6 +100,32 @@ def test_a_child_that_served_and_failed_is_reported_unless_the_server_exits_with
     assert events.get("child-exited", {}).get("code") == (number if is_reported else None)
 
 
+@pytest.mark.parametrize(
+    ("listens", "last_line", "is_reported"),
+    [(False, "FATAL", False), (False, "panic: oh", True), (True, "FATAL", True)],
+)
+def test_the_exit_code_of_a_session_is_no_failure(
+    listens: bool, last_line: str, is_reported: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(children, "SCAN_S", 0)
+    session = "held = socket.create_server(('127.0.0.1', 0)); peer = socket.create_connection(held.getsockname())"
+    child = CHILD.format(listens=listens, number=0) + f"print({last_line!r}); raise SystemExit(1)"
+    parent = f"import os, socket, time; {session}; one = held.accept()\nif os.fork(): time.sleep(600)\nheld.close()"
+    definition = {"argv": [sys.executable, "-Sc", parent + child], "cwd": str(tmp_path), "stdout": f"{tmp_path}/log"}
+    events: list[str] = []
+    server = ServerProcess(str(tmp_path), check_definition(definition), lambda f, **_: events.append(f))
+    list(server.start())
+    try:
+        wait_for((tmp_path / "ready").exists, "the child's start")
+        server.check_children()
+        (tmp_path / "go").touch()
+        wait_for(lambda: len(server.pids()) == 1, "the child's death")
+        server.check_children()
+    finally:
+        list(server.end("kill"))
+    assert ("child-exited" in events) == is_reported
+
+
 def test_a_child_that_ends_during_the_scan_is_not_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A fork that writes a snapshot inherits the server's listener, and lives for milliseconds."""
     serving = sockets.serving

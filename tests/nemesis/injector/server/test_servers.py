@@ -331,6 +331,21 @@ def test_faults_reach_every_process_of_the_server(one: Ensemble, escape: str) ->
     assert states_of(one, everything) <= {"Z"}
 
 
+@pytest.mark.parametrize(("stops_its_daemons", "code"), [(True, 2), (False, 15)])
+def test_a_stop_may_leave_a_daemon_to_its_server(one: Ensemble, stops_its_daemons: bool, code: int) -> None:
+    """The server exits with 15 if its daemon got SIGTERM too, and else with 2."""
+    manager = (
+        "import signal, subprocess, sys\n"
+        "daemon = subprocess.Popen(['sleep', '4711'], start_new_session=True)\n"
+        "signal.pthread_sigmask(signal.SIG_BLOCK, [15])\nprint('up')\nsignal.sigwait([15])\n"
+        "try: daemon.wait(3)\nexcept subprocess.TimeoutExpired: sys.exit(2)\n"
+        "sys.exit(-daemon.returncode)"
+    )
+    one.start("n1", manager, stops_its_daemons=stops_its_daemons)
+    wait_for(lambda: one.sh("n1", f"cat {DIRECTORY}/out"), "the daemon is there")
+    assert one.ask("n1", "kill", fault="f1", how="stop")["code"] == code
+
+
 def test_a_daemon_ends_when_its_server_exits(one: Ensemble) -> None:
     pid = start_with(one, ESCAPES["daemon of another user"])
     one.sh("n1", f"kill {pid}")
