@@ -46,6 +46,7 @@ nav:
       - hosts.md
       - ci.md
       - campaigns.md
+      - postgresql.md
       - leases.md
       - membership.md
       - failover.md

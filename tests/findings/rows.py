@@ -201,7 +201,7 @@ FINDINGS: dict[str, Finding] = {
     "etcd-lone-voter": Finding(lone_voter, without="add-member", cure="--schedule etcd-lone-learner.json"),
     "zookeeper-own-name": Finding(cannot_bind, without="dns", cure="--set config=quorumListenOnAllIPs=true"),
     "scheduler-slow-disk": Finding(lease_lost, without="disk-slow", cure="--set lease_s=60"),
-    "patroni-hung-sync": Finding(demoted, without="disk-slow", cure="--set failsafe=true"),
+    "patroni-hung-sync": Finding(demoted, without="disk-slow", cure="--set failsafe_mode=true"),
     "mongodb-slow-disk": Finding(stuck_primary, without="disk-slow", cure="--set version=8.0.23"),
     "consul-hung-disk": Finding(leader_without_writes, without="disk-slow"),
     "nomad-latency": Finding(leaders_keep_falling, without="delay", cure="--set raft_multiplier=5"),

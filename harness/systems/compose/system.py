@@ -176,7 +176,11 @@ def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
     if (path := _catalog_file(file)) is None:
         return {}
     entries = schema.read_document(path).get("files", {}).items()
-    return {name: (path.parent / entry["from"]).read_bytes for name, entry in entries if isinstance(entry, dict)}
+    return {
+        name: (path.parent / entry["from"]).read_bytes
+        for name, entry in entries
+        if isinstance(entry, dict) and "from" in entry
+    }
 
 
 def _with_catalog(document: Document, file: SystemFile) -> Document:
@@ -200,7 +204,7 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
         "claims": base["claims"],
         "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
     }
-    forming = _FORMING if file.assumed.unformed else ()
+    forming = _FORMING if file.assumed.unformed else ("ready",) if "replication" in base else ()  # it may be rewound
     kept = {key: value for key, value in base.items() if key not in _OWN_START or key in forming}
     return kept | document | {key: table | document.get(key, {}) for key, table in tables.items()}
 
@@ -356,7 +360,7 @@ class ComposeSystem(TomlSystem):
     def _timing(self, timing: Timing) -> Timing:
         file = self._file
         if "detect_s" in self._given:
-            timing = replace(timing, detect_s=file.detect_s, detection_s=None)
+            timing = replace(timing, detect_s=file.detect_s, detection_s=file.detection_s)
         if "lookups" in self._given:
             timing = replace(timing, lookups=file.lookups)
         boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_BOUND_S, timing.boot_bound_s)

@@ -99,10 +99,12 @@ def load(path: Path, run_as: str = "") -> FileLogFormat:
 
 @cache
 def built_in() -> dict[str, FileLogFormat]:
-    """The formats of the catalog, by name.  A system file in the same folder adds its own patterns."""
+    """The formats of the catalog, by name.  A system file in the same folder that names one adds its own patterns."""
     formats = {}
     for name, path in catalog.log_formats().items():
         file = schema.read_for_import(catalog.systems().get(name, path))
+        if file.start and file.log_format != name:
+            file = schema.read_for_import(path)
         formats[name] = FileLogFormat(file, run_as=name if file.start else "")
     for name, path in catalog.log_formats().items():
         if base := toml.read(path, noun="log format").get("log_format"):

@@ -226,6 +226,7 @@ class TomlSystem:
             claims.claims_of(file),
             Timing(
                 detect_s=file.detect_s,
+                detection_s=file.detection_s,
                 boot_bound_s=file.boot_s,
                 run_s=run_s,
                 lookups=file.lookups,

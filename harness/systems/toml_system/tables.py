@@ -304,6 +304,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """TCP ports on which the servers reach each other."""
     detect_s: Annotated[float, Meta(gt=0, le=3600)] = 5.0
     """Seconds until the servers notice that their leader is gone."""
+    detection_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
+    """The shortest silence that may cause an election.  Default: half of `detect_s`."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it is up."""
     lookups: LookupTimes = LookupTimes()

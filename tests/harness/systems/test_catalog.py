@@ -44,10 +44,10 @@ def story(name: str, *, polls: bool = True) -> list[str]:
 @pytest.mark.parametrize("file", FILES, ids=catalog.name_of)
 def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     lines = file.read_text().splitlines()
-    assert len(lines) < 100
+    assert len(lines) < (140 if "[replication]" in lines else 100)  # it describes its deciders too
     assert max(map(len, lines)) <= 120
     assert lines[0].startswith("# ")
-    assert "unique-leader" in schema.read(file).claims
+    assert "unique-leader" in schema.read(file).claims or "[replication]" in lines
     for count in (3, 5):
         assert create(catalog.name_of(file), count).server(f"n{count}").read_files()
 

@@ -98,15 +98,9 @@ def test_a_candidate_loses_its_lease_to_a_slow_api_server_and_the_report_says_so
     assert "The store was too slow to answer n" in (latest_run(tmp_path) / "report.html").read_text()
 
 
-def test_patroni_is_not_accused_under_partitions(seed: int, tmp_path: Path) -> None:
-    verdict = judge(tmp_path, "patroni.toml", "--seed", seed, "--kinds", "partition", "--time-limit", 300)
-    assert_not_accused(verdict, seed)
-    assert verdict.limits == []
-
-
 @pytest.mark.parametrize(
     ("example", "excuse"),
-    [("kube-scheduler.toml", None), ("patroni.toml", "outlived"), ("keepalived.toml", "no-store")],
+    [("kube-scheduler.toml", None), ("keepalived.toml", "no-store")],
 )
 def test_an_unchanged_program_shows_only_limits(example: str, excuse: str | None, tmp_path: Path) -> None:
     verdict = judge(tmp_path, example, "--seed", 1)

@@ -1,0 +1,186 @@
+"""The client of PostgreSQL with Patroni.  It runs on a server's host, and logs in as that host's Patroni does.
+
+python3 client.py serve         answer "write 7", "read 7" and "read_all", line by line
+python3 client.py switchover    ask this Patroni to hand over to a replica
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import sys
+from typing import Any
+
+import psycopg2
+import yaml
+from psycopg2 import errorcodes
+
+from onethrone import on_host
+
+PATRONI = ("patroni", "patroni.py")
+TABLE = "onethrone_values"
+REFUSALS = (errorcodes.READ_ONLY_SQL_TRANSACTION, errorcodes.UNDEFINED_TABLE)
+"""The errors that come before a write has changed anything."""
+ABANDONED = """SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+    WHERE application_name = 'onethrone' AND wait_event = 'SyncRep' AND query_start < now() - interval '10 s'"""
+"""A commit waits for its standby even after its client has gone.  Ours would use up the server's connections."""
+VARIABLES = {
+    "NAME": "name",
+    "SUPERUSER_USERNAME": "postgresql.authentication.superuser.username",
+    "SUPERUSER_PASSWORD": "postgresql.authentication.superuser.password",
+    "RESTAPI_USERNAME": "restapi.authentication.username",
+    "RESTAPI_PASSWORD": "restapi.authentication.password",
+}
+"""The variables PATRONI_* whose names are not those of their keys."""
+
+
+class Patroni:
+    """This host's Patroni, and its local configuration.  Raises `on_host.NotRunning`."""
+
+    def __init__(self) -> None:
+        for process in on_host.find_all(*PATRONI, "python3", "python"):
+            words = [os.path.basename(word) for word in process.argv]
+            if start := next((index + 1 for index, word in enumerate(words) if word in PATRONI), 0):
+                self.process = process
+                self._load(next((word for word in process.argv[start:] if not word.startswith("-")), ""))
+                return
+        raise on_host.NotRunning("Patroni is not running")
+
+    def _load(self, path: str) -> None:
+        """Variables override a file or a folder.  Without one, PATRONI_CONFIGURATION overrides them all."""
+        process, self.values = self.process, {}
+        paths = [path]
+        if path and os.path.isdir(process.path(path)):
+            names = sorted(os.listdir(process.path(path)))
+            paths = [f"{path}/{name}" for name in names if name.endswith((".yml", ".yaml"))]
+        texts = list(filter(None, map(process.read, paths)))
+        inline = "" if texts else process.env.get("PATRONI_CONFIGURATION", "")
+        for text in texts or [inline]:
+            self.values |= flat(yaml.load(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader)) or {})
+        for variable, value in process.env.items():
+            if not inline and value and (name := variable.removeprefix("PATRONI_")) != variable:
+                self.values[VARIABLES.get(name, name.lower().replace("_", ".", 1))] = value
+
+    def port(self, section: str, default: int) -> int:
+        """The port in `listen` of this section."""
+        match = re.search(r":(\d+)$", str(self.values.get(f"{section}.listen", "")))
+        return int(match[1]) if match else default
+
+
+def flat(table: dict[str, Any], prefix: str = "") -> dict[str, Any]:
+    """The values of nested tables, by keys such as `tags.nofailover`."""
+    values = {}
+    for key, value in table.items():
+        values |= flat(value, f"{prefix}{key}.") if isinstance(value, dict) else {f"{prefix}{key}": value}
+    return values
+
+
+@functools.cache
+def patroni() -> Patroni:
+    return Patroni()
+
+
+def connect(via: str = "", **options: int) -> Any:
+    """A session with this host's PostgreSQL, or through the proxy `via`.  Raises OSError and `psycopg2.Error`."""
+    values = patroni().values
+    login = {
+        "user": values.get("postgresql.authentication.superuser.username", "postgres"),
+        "password": values.get("postgresql.authentication.superuser.password"),
+        "dbname": values.get("postgresql.database", "postgres"),
+        "application_name": "onethrone",
+        "gssencmode": "disable",
+        **options,
+    }
+    host, _, port = via.rpartition(":")
+    session = psycopg2.connect(host=host, port=port, **login) if via else connect_locally(login)
+    session.autocommit = True
+    session.cursor().execute(f"SET client_min_messages = warning; {ABANDONED}")
+    return session
+
+
+def connect_locally(login: dict[str, Any]) -> Any:
+    """Over TCP, or else over the Unix socket, which may be all that pg_hba.conf allows the superuser."""
+    server, port = on_host.find("postgres", "postmaster"), patroni().port("postgresql", 5432)
+    try:
+        return psycopg2.connect(host=server.address(port), port=port, **login)
+    except psycopg2.OperationalError as error:
+        folder = "".join(server.read("postmaster.pid").splitlines()[4:5])
+        if not folder or not re.search("pg_hba|authentication|password|certificate", str(error)):
+            raise
+    own, descriptor = os.geteuid(), os.open(server.path(folder), os.O_PATH)
+    try:
+        os.seteuid(os.stat(f"/proc/{server.pid}").st_uid)  # for the method `peer`
+        return psycopg2.connect(host=f"/proc/self/fd/{descriptor}", port=port, **login)
+    finally:
+        os.seteuid(own)
+        os.close(descriptor)
+
+
+def write(session: Any, value: int) -> str:
+    """PostgreSQL reports success, with a warning, if it gives up waiting for the standby."""
+    del session.notices[:]
+    try:
+        session.cursor().execute(f"INSERT INTO {TABLE} VALUES (%s)", [value])
+    except psycopg2.Error as error:
+        if error.pgcode != errorcodes.UNDEFINED_TABLE:
+            raise
+        create = f"CREATE TABLE IF NOT EXISTS {TABLE} (value bigint PRIMARY KEY)"
+        session.cursor().execute(f"{create}; INSERT INTO {TABLE} VALUES (%s)", [value])
+    return f"info {one_line(session.notices[0])}" if session.notices else "ok"
+
+
+def read(session: Any, values: list[int]) -> str:
+    cursor = session.cursor()
+    try:
+        cursor.execute(f"SELECT value FROM {TABLE}" + " WHERE value = %s" * len(values), values)
+    except psycopg2.Error as error:
+        if error.pgcode != errorcodes.UNDEFINED_TABLE:
+            raise
+        return "ok"
+    return " ".join(["ok", *(str(value) for (value,) in cursor)])
+
+
+def serve() -> None:
+    session, via = None, os.environ.get("ONETHRONE_VIA", "")
+    for operation, *words in map(str.split, sys.stdin):
+        values, is_sent = list(map(int, words)), False
+        try:
+            if session is None or session.closed:
+                session = connect(via)
+            is_sent = operation == "write"
+            print(write(session, *values) if is_sent else read(session, values), flush=True)
+        except (OSError, psycopg2.Error) as error:
+            code = getattr(error, "pgcode", None)
+            print("info" if is_sent and code not in REFUSALS else "fail", one_line(error), flush=True)
+            if session and via:
+                session.close()  # a new session may lead to the primary
+
+
+def one_line(message: object) -> str:
+    return " ".join(str(message).partition("\n")[0].split())
+
+
+def switchover() -> None:
+    """Patroni refuses unless this member is the primary, and a replica can take over."""
+    import json
+    import ssl
+    import urllib.request
+    from base64 import b64encode
+
+    values, port = patroni().values, patroni().port("restapi", 8008)
+    scheme = "https" if "restapi.certfile" in values else "http"
+    url = f"{scheme}://{patroni().process.address(port)}:{port}/switchover"
+    login = ":".join(str(values.get(f"restapi.authentication.{key}")) for key in ("username", "password"))
+    headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"}
+    request = urllib.request.Request(url, json.dumps({"leader": str(values["name"])}).encode(), headers)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the request stays on this host
+    opener = urllib.request.OpenerDirector()
+    for handler in (urllib.request.HTTPHandler(), urllib.request.HTTPSHandler(context=context)):
+        opener.add_handler(handler)
+    print(opener.open(request).read().decode())
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()

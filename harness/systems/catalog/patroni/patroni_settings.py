@@ -1,0 +1,129 @@
+"""Prints the settings in force of this host's Patroni, for `[in_force]`.
+
+The model.  Timeouts and modes are in the store, and `bootstrap.dcs` only gave them their first values.  Each Patroni
+keeps a copy of them in its data directory.  Its tags, its ports and the address of the store are local.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import time
+from typing import TYPE_CHECKING, Any
+
+import psycopg2
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.catalog.patroni.patroni_client import connect, flat, one_line, patroni
+else:
+    from client import connect, flat, one_line, patroni
+
+STORES = ("etcd", "etcd3", "consul", "zookeeper", "raft")
+PROXY_S = 10.0
+"""Maximum seconds to wait for a proxy to notice the primary."""
+
+
+def is_on(value: object) -> bool:
+    return str(value).lower() in ("on", "true", "yes", "1")
+
+
+def dynamic_configuration(local: dict[str, Any]) -> dict[str, Any]:
+    with contextlib.suppress(ValueError):
+        return flat(json.loads(patroni().process.read(f"{local.get('postgresql.data_dir')}/patroni.dynamic.json")))
+    return {key.removeprefix("bootstrap.dcs."): local[key] for key in local if key.startswith("bootstrap.dcs.")}
+
+
+def synchronous_mode(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
+    """`manual`: commits wait for standbys that Patroni does not know of."""
+    mode = str(dynamic.get("synchronous_mode")).lower()
+    if is_on(mode) or mode == "quorum":
+        return "strict" if is_on(dynamic.get("synchronous_mode_strict")) else "on"
+    return "manual" if (dynamic | local).get("postgresql.parameters.synchronous_standby_names") else "off"
+
+
+def settings(dynamic: dict[str, Any], local: dict[str, Any]) -> dict[str, Any]:
+    """Patroni raises a ttl below 20 s, and shortens the others to fit it, so these may only be too long."""
+    start_timeout = dynamic.get("primary_start_timeout", dynamic.get("master_start_timeout", 300))
+    repairs = ("use_pg_rewind", "remove_data_directory_on_diverged_timelines")
+    return {
+        "ttl_s": max(20, int(dynamic.get("ttl", 30))),
+        "loop_wait_s": max(1, int(dynamic.get("loop_wait", 10))),
+        "retry_timeout_s": max(3, int(dynamic.get("retry_timeout", 10))),
+        "primary_start_timeout_s": int(start_timeout),
+        "synchronous_mode": synchronous_mode(dynamic, local),
+        "synchronous_node_count": int(dynamic.get("synchronous_node_count", 1)),
+        "failsafe_mode": is_on(dynamic.get("failsafe_mode")),
+        "check_timeline": is_on(dynamic.get("check_timeline")),
+        "use_pg_rewind": any(is_on((dynamic | local).get(f"postgresql.{key}")) for key in repairs),
+    }
+
+
+def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
+    if is_on(dynamic.get("pause")):
+        return "the cluster is paused"
+    pairs = [("nofailover", "failover_priority")]
+    pairs += [("nosync", "sync_priority")] if synchronous_mode(dynamic, local) in ("on", "strict") else []
+    for flag, priority in pairs:
+        if is_on(local.get(f"tags.{flag}")):
+            return f"it has the tag {flag}"
+        if local.get(f"tags.{flag}") is None and int(local.get(f"tags.{priority}", 1)) <= 0:
+            return f"its tag {priority} is not above 0"
+    return ""
+
+
+def store_hosts(local: dict[str, Any]) -> list[str]:
+    keys = [f"{store}.{key}" for store in STORES for key in ("host", "hosts", "url", "partner_addrs")]
+    text = re.sub(r"\w+://|:\d+", " ", " ".join(str(local[key]) for key in keys if key in local))
+    return re.findall(r"\w[\w.-]*", text)[:32]
+
+
+def query(sql: str, via: str = "") -> Any:
+    with contextlib.closing(connect(via, connect_timeout=2)) as session:
+        cursor = session.cursor()
+        cursor.execute(sql)
+        return cursor.fetchone()[0]
+
+
+def synchronous_commit() -> tuple[dict[str, str], str]:
+    """That setting as our clients get it, or else why they are locked out.  A replica may still be copying its data."""
+    try:
+        return {"synchronous_commit": query("SHOW synchronous_commit")}, ""
+    except (OSError, psycopg2.Error) as error:
+        is_locked = re.search("pg_hba|authentication|password|certificate", str(error))
+        return {}, f"PostgreSQL does not let Patroni's superuser in ({one_line(error)[-200:]})" if is_locked else ""
+
+
+def proxy() -> str:
+    """The first port of another service that leads to the primary each time.  One for reads may do so by turns."""
+    endpoints, deadline = os.environ.get("ONETHRONE_SERVICES", "").split(), time.monotonic() + PROXY_S
+    while endpoints and time.monotonic() < deadline:
+        for via in endpoints:
+            with contextlib.suppress(OSError, psycopg2.Error):
+                if time.monotonic() < deadline and not any(query("SELECT pg_is_in_recovery()", via) for _ in range(4)):
+                    return via
+        time.sleep(1)
+    return ""
+
+
+def answer() -> dict[str, Any]:
+    local = patroni().values
+    dynamic, (commit, no_clients) = dynamic_configuration(local), synchronous_commit()
+    port, why, via = patroni().port("postgresql", 5432), why_never_promoted(dynamic, local), commit and proxy()
+    is_standby = any(dynamic.get(f"standby_cluster.{key}") for key in ("host", "port", "restore_command"))
+    return {
+        "settings": settings(dynamic, local) | commit | ({"proxy": via} if via else {}),
+        "ports": [port, patroni().port("restapi", 8008)],
+        "client_port": port,
+        "eligible": not why,
+        "decides": "raft.self_addr" in local,
+        "deciders": store_hosts(local),
+        "no_bounds": "it is a standby cluster, which has no primary" if is_standby else "",
+        "no_clients": no_clients,
+        "notes": [f"Patroni never promotes {local.get('name')}: {why}"] if why else [],
+    }
+
+
+if __name__ == "__main__":
+    print(json.dumps(answer()))
