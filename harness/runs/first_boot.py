@@ -13,6 +13,8 @@ The rules:
 3.  A dry run boots and fetches nothing.  It takes what was last remembered, or else a guess.
 4.  Servers may answer that they wait to be made a cluster.  If nothing in the file does that, each run does,
     with the `init` of their system.  While another service might still do it, we wait.
+5.  If the likely members elect in a log that we do not know, or are built on a library without known timeouts, we put
+    them through a `trial`, and write a system file for the user.  That is a guess, so the command ends there.
 """
 
 from __future__ import annotations
@@ -47,13 +49,15 @@ from onethrone.harness.runs import attach, programs
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.servers.names import nodes_of
+from onethrone.harness.runs.trial import USUALLY_S, TrialRun
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.compose import document, guess, recognition, variables
+from onethrone.harness.systems.compose import document, guess, knowledge, recognition, variables
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import system as compose
 from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
+from onethrone.harness.systems.compose.proposal import Trial
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier, decides
 from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.packages.program_cache import UnavailableProgram
@@ -74,6 +78,8 @@ FORMS_ITSELF_S = 30.0
 """Seconds to wait for servers that are no cluster yet, if their own scripts or health checks may make one."""
 ASK_PERIOD_S = 4.0
 """Seconds between two questions to servers that have elected nobody."""
+UNKNOWN_S = 4.0
+"""Seconds to wait for a known format, once an unknown line names a leader.  An entrypoint may have printed it."""
 AGAIN_S = 2.0
 """Seconds before the servers are inspected once more."""
 PERIOD_S = 0.5
@@ -189,8 +195,11 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
         logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
         if file.in_force.command and file.sources("leads"):
             return Recognized(list(file.members), file.system, _own_settings(lab, file, project, path)), True
-        if waiting := _watch(lab, logs, file, project):
+        trial, began = _trial(lab, file, project), time.monotonic()
+        if waiting := _watch(lab, logs, file, project, trial):
             return _to_form(lab, waiting, logs, file, project, path), True
+        if _is_unknown_election(trial, logs) or _lacks_only_a_bound(trial, logs, file):
+            _propose(lab, trial, time.monotonic() - began, logs, path, project, progress)
         failed = [name for name in logs if lab.has_failed(name)]
         completed = [name for name in logs if lab.is_gone(name) and name not in failed]
         tier = document.checked_tier(file, path, logs, failed, project.services.values(), completed)
@@ -203,6 +212,47 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
         image = {name: one.container.image for name, one in project.services.items()}
         lacks_member = not {image[name] for name in failed}.isdisjoint(image[name] for name in names)
         return keys, tier.is_settled and not (lacks_member or keys.lacks_something)
+
+
+def _trial(lab: _Lab, file: SystemFile, project: Project) -> Trial:
+    members = {lab.hosts[name]: project.services[name] for name in compose.members_of(file, project)}
+    return Trial(members, nodes_of(lab.cluster, ""))
+
+
+def _is_unknown_election(trial: Trial, logs: Mapping[str, ServiceLog]) -> bool:
+    """Whether one of the likely members says that it leads, and no format reads a role in their logs."""
+    return not any(logs[one.name].role for one in trial.members.values()) and bool(trial.leaders()[-1])
+
+
+def _lacks_only_a_bound(trial: Trial, logs: Mapping[str, ServiceLog], file: SystemFile) -> bool:
+    """Whether the user's own servers are built on a library, of which we know the log and no timeouts."""
+    tier = document.chosen_tier(file, logs)
+    if tier is None or "convergence" in file.claims or compose.described_by(file, tier.format.name):
+        return False
+    is_own = [one.name for one in trial.members.values() if one.built_from] == guess.in_order(tier.members)
+    return is_own and not knowledge.of(tier.format.name).inspect and bool(trial.leaders()[-1])
+
+
+def _propose(
+    lab: _Lab,
+    trial: Trial,
+    boot_s: float,
+    logs: Mapping[str, ServiceLog],
+    path: Path,
+    project: Project,
+    progress: Progress,
+) -> None:
+    """Rule 5.  Raises UsageError, which names the file, unless there is nothing to propose."""
+    names = [one.name for one in trial.members.values()]
+    progress.log(f"{join_names(names)} are no system that Onethrone knows; killing each once, to see what they log")
+    servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
+    ports = knowledge.common_ports({name: one for name, one in servers.items() if isinstance(one, RunningServer)})
+    with progress.working("killing and restarting each member", usually_s=USUALLY_S):
+        run = TrialRun(trial, lab.cluster, lab.deployment, lambda host: lab.new_lines(trial.members[host].name))
+        run.run(patience_s=2 * boot_s)
+    document.propose(
+        trial, path, ports, project.copy.header.settings, has_reader=any(logs[name].role for name in names)
+    )
 
 
 def _recognized(
@@ -350,19 +400,22 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         yield _Lab(cluster, deployment, hosts, {name: specs[host].command.output for name, host in hosts.items()})
 
 
-def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project) -> Tier | None:
+def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project, trial: Trial) -> Tier | None:
     """Read the logs until a cluster has elected and the other services have had their time, or until it is hopeless.
 
     Returns the servers that wait to be made a cluster, if that is why none has elected.
     """
     began = last_line = asked = time.monotonic()
     settled: float | None = None
+    unknown: float | None = None
     while True:
         running = [log for log in logs.values() if not lab.is_gone(log.name)]
         for log, lines in zip(logs.values(), signals.thread_map(lab.new_lines, logs), strict=True):
             last_line = time.monotonic() if lines else last_line
             for line in lines:
                 log.feed(line)
+                if lab.hosts[log.name] in trial.members and (not log.role or project.services[log.name].built_from):
+                    trial.feed(lab.hosts[log.name], line)
         now, tier = time.monotonic(), document.chosen_tier(file, logs, project.services.values())
         missing = document.awaited(file, tier, logs, project.services.values()) if tier else []
         is_awaited = any(log.name in missing for log in running)
@@ -371,7 +424,9 @@ def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project:
             if waiting := _unformed(lab, logs, file, project, ELECTION_S if is_over else now - began):
                 return waiting
             asked = time.monotonic()
-        if is_over:
+        is_unknown = trial.has_epochs or not any(logs[one.name].format for one in trial.members.values())
+        unknown = (unknown or now) if is_unknown and _is_unknown_election(trial, logs) else None
+        if is_over or (unknown and now - unknown > UNKNOWN_S and all(map(trial.has_logged, trial.members))):
             return None
         if tier and tier.is_settled and not is_awaited:
             settled = settled or now

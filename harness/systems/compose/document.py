@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import json
 import os
 import re
@@ -16,7 +18,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.common.toml import Document
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.compose import guess, knowledge, recognition
+from onethrone.harness.systems.compose import guess, knowledge, proposal, recognition
+from onethrone.harness.systems.compose.proposal import Trial
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
 from onethrone.harness.systems.compose.system import formats, members_of, project_of
 from onethrone.harness.systems.containers import Service
@@ -27,6 +30,7 @@ from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFil
 from onethrone.nemesis.formatting import join_names
 
 TEMPLATE = Path(__file__).with_name("template.toml")
+_BUFFERED = " Your servers may buffer their output, since they have no terminal; for Python, set PYTHONUNBUFFERED=1."
 _SEVERAL = "# There may be several clusters, and a run tests only one. Uncomment the one that you mean."
 
 
@@ -111,7 +115,8 @@ def checked_tier(
             "\n".join([problem, *failures, *samples]),
             where=_shown(path),
             remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
-            + (" But first see why a service exited." if failures else ""),
+            + (" But first see why a service exited." if failures else "")
+            + (_BUFFERED if not any(log.lines for log in logs.values()) else ""),
         )
     if not (tier.format.standing_leader or tier.leaders or file.init):
         raise UsageError(
@@ -240,6 +245,37 @@ def completed(path: Path, keys: Recognized | None, compose: Path | None = None) 
         return (heading + tomli_w.dumps(document | added, multiline_strings=True)).encode()
     except UnicodeEncodeError:
         raise UsageError("its path must be text in UTF-8", where=repr(str(path))) from None
+
+
+def propose(
+    trial: Trial, path: Path, ports: Sequence[int], variables: Mapping[str, str], *, has_reader: bool = False
+) -> None:
+    """Write the file that a trial suggests, under a name that is free, and raise the UsageError that says so.
+
+    `path` is the user's file, whose keys the new one keeps.  Returns if no pattern can show who leads.
+    """
+    is_bare = notation.is_compose_file(path)
+    own = {"compose": os.path.relpath(path)} if is_bare else schema.read_document(path)
+    text, findings = proposal.system_file(trial, ({"ports": list(ports)} if ports else {}) | own, has_reader=has_reader)
+    if not text:
+        return
+    stem = Path(schema.read(path).name) if is_bare else path.with_name(f"{path.stem}-proposed")
+    for number in itertools.count(1):
+        target = Path(f"{stem}{f'-{number}' if number > 1 else ''}{notation.FILE}")
+        try:
+            with contextlib.suppress(FileExistsError), target.open("x", encoding="utf-8") as file:
+                file.write(text)
+                break
+        except OSError as error:
+            raise UsageError(f"{target} cannot be written: {error.strerror}. It would be:\n{text}") from None
+    settings = [word for name, value in variables.items() for word in ("--set", f"{name}={value}")]
+    names = join_names([one.name for one in trial.members.values()])
+    raise UsageError(
+        "\n".join([f"{names} are no system that Onethrone knows, so nothing was judged yet.", *findings]),
+        where=_shown(path),
+        remedy=f"Onethrone wrote {_shown(target)} with what it guessed from their logs. Check it, then run:\n"
+        f"    {shlex.join(['onethrone', 'run', '--system', _shown(target), *settings])}",
+    )
 
 
 def to_fill_in(compose: Path, path: Path, known: list[str]) -> tuple[bytes, int]:

@@ -306,3 +306,49 @@ def test_the_other_commands_take_it(served: Registry) -> None:
     with Cluster("compose.yaml") as cluster, cluster.kill("etcd3"):
         assert cluster.wait_for_leader(other_than="etcd3") != "etcd3"
         assert cluster.endpoint("etcd1") == cluster.endpoint("n1")
+
+
+def own_raft(served: Registry, wording: str, **environment: str) -> Any:
+    """Write a Compose file of servers that share a build, and a client.  Returns the result of the first run."""
+    shutil.copy(ROOT / "tests/toys/own_raft.py", ".")
+    names = ["peer1", "peer2", "peer3"]
+    service = {"image": served.push(images.python()), "build": ".", "environment": environment}
+    service["volumes"] = ["./own_raft.py:/raft.py:ro"]
+    servers = {name: service | {"command": ["python3", "/raft.py", wording, name, *names]} for name in names}
+    write(servers | {"load": service | {"command": ["python3", "-c", "import time; time.sleep(1000)"]}})
+    result = onethrone("run", "--system", "compose.yaml", timeout_s=600)
+    assert (result.returncode, RESULTS.exists()) == (254, False), result.stderr
+    return result.stderr.split()[-1]
+
+
+@pytest.mark.compose
+def test_a_sound_raft_is_valid_with_the_file_that_is_proposed_for_it(served: Registry) -> None:
+    assert_valid_unless_starved(run(LOSE_LEADERS, own_raft(served, "json")), RESULTS)
+    assert members() == ["peer1", "peer2", "peer3"]
+
+
+@pytest.mark.compose
+def test_a_raft_that_forgets_its_term_is_invalid_with_that_file(served: Registry) -> None:
+    restart = '[[fault]]\nkind = "kill"\ntargets = "all"\nfor = "1s"\n'
+    result = run(restart * 6, own_raft(served, "plain", AMNESIA="1"))
+    assert "unique-leader" in check(latest_run(RESULTS)).broken, result.stdout
+
+
+@pytest.mark.compose
+def test_failover_compares_two_values_of_a_variable(served: Registry) -> None:
+    example("etcd", served)
+    systems = ["compose.yaml", "compose.yaml/ELECTION_MS=500"]
+    result = onethrone("failover", "--system", ",".join(systems), "--rounds", "1", "--faults", "kill", timeout_s=900)
+    assert (result.returncode in (0, 2), systems[1] in result.stdout) == (True, True), result.stdout + result.stderr
+    copies = [tomllib.loads(copy.read_text()) for copy in sorted(RESULTS.glob("failover/2*/plans/*/*.toml"))]
+    assert [copy["assumed"]["settings"]["election_ms"] for copy in copies] == [800, 500]
+
+
+@pytest.mark.compose
+def test_etcd_is_not_valid_while_its_users_never_stay_up(served: Registry) -> None:
+    example("etcd", served)
+    user = {"image": served.push(images.busybox()), "command": "true", "restart": "always", "depends_on": ["etcd1"]}
+    Path("compose.override.yaml").write_text(json.dumps({"services": {"pg1": user, "pg2": user}}))
+    Path("mine.toml").write_text('compose = "compose.yaml"\nmembers = ["etcd1", "etcd2", "etcd3"]')
+    result = run(LOSE_LEADERS, "mine.toml")
+    assert (result.returncode, "pg1 and pg2 were in a restart loop" in result.stdout) == (2, True), result.stdout

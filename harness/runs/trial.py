@@ -1,0 +1,103 @@
+"""Provokes a few elections among servers whose log is unknown, so that their lines can be told apart.
+
+The model.  In the lab of a first boot, we kill and restart the leader.  If another took over, we cut off the next
+leader and then a follower, which shows how they step down and return.  Then we kill and restart each other member.
+Nothing is judged.  `harness.systems.compose.proposal` makes a system file of the lines.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Literal
+
+from onethrone.harness.common import signals
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.systems.compose.proposal import Step, Trial
+from onethrone.nemesis import faults, target_lists
+from onethrone.nemesis.targets import ClusterView
+
+PATIENCE_S, ELECTING_S = 15.0, 45.0
+"""Seconds to wait for a failover: if nobody reacts, and if somebody does."""
+QUIET_S, SETTLE_MAX_S = 1.5, 15.0
+"""A step ends after this many seconds without news, plus the time of a failover; and at the latest after this many."""
+USUALLY_S = 60.0
+PERIOD_S = 0.2
+"""Seconds between two reads of the logs."""
+REQUEST_S = 30.0
+
+
+class TrialRun:
+    """Runs the steps of a trial.  `new_lines` returns what the member on a host has logged since the last call."""
+
+    def __init__(
+        self, trial: Trial, cluster: Cluster, deployment: Deployment, new_lines: Callable[[str], list[str]]
+    ) -> None:
+        self._trial, self._cluster, self._deployment, self._new_lines = trial, cluster, deployment, new_lines
+        self._failover_s = self._news_at = 0.0
+        self._heard: set[str] = set()
+
+    def run(self, patience_s: float) -> None:
+        """`patience_s` is the least time to wait for a failover.  Raises HostError."""
+        self._patience_s = max(PATIENCE_S, patience_s)
+        self._settle()
+        spared = list(self._trial.members)
+        spared.remove(first := self._leader() or spared[0])
+        self._fault("kill", first)
+        if self._failover_s and self._leader():
+            self._fault("isolate", self._leader())
+            self._fault("isolate", next(member for member in self._trial.members if member != self._leader()))
+        while spared:
+            spared.remove(member := self._leader() if self._leader() in spared else spared[0])
+            self._fault("kill", member)
+
+    def _leader(self) -> str:
+        return self._trial.leaders()[-1]
+
+    def _fault(self, action: Literal["kill", "isolate"], member: str) -> None:
+        kind, shape = ("kill", "") if action == "kill" else ("partition", "isolate")
+        fault = faults.Fault(f"f{len(self._trial.steps)}", kind, 0.0, targets=target_lists.name_of(member), shape=shape)
+        resolved, led = faults.resolve(fault, ClusterView(tuple(self._trial.members)), 0), member == self._leader()
+        self._send(resolved.requests(self._cluster.addresses))
+        self._trial.begin(step := Step(action, member))
+        if led:
+            self._await_failover(step)
+        if step.failover_s or action == "isolate":
+            self._settle(at_least_s=0 if led else 2 * self._failover_s)
+        self._read()
+        self._trial.begin(Step("restart" if action == "kill" else "heal", member))
+        self._heard.discard(member)
+        self._send(resolved.undo(self._cluster.addresses))
+        self._settle(awaited=member if action == "kill" else "")
+
+    def _send(self, requests: dict[str, faults.Request]) -> None:
+        for answer in self._deployment.faults.send_all(requests, REQUEST_S).values():
+            answer.expect()
+
+    def _await_failover(self, step: Step) -> None:
+        began = time.monotonic()
+        while time.monotonic() - began < max(self._patience_s, ELECTING_S if step.lines else 0):
+            self._read()
+            if self._leader():
+                step.failover_s = time.monotonic() - began
+                self._failover_s = max(self._failover_s, step.failover_s)
+                return
+
+    def _settle(self, at_least_s: float = 0.0, awaited: str = "") -> None:
+        """Wait until the members that are there have no more news, and a restarted one has logged something."""
+        began = self._news_at = time.monotonic()
+        while (now := time.monotonic()) - began < SETTLE_MAX_S + at_least_s:
+            is_quiet = now - self._news_at > QUIET_S + self._failover_s and now - began > at_least_s
+            if is_quiet and (not awaited or awaited in self._heard):
+                return
+            self._read()
+
+    def _read(self) -> None:
+        time.sleep(PERIOD_S)
+        members = list(self._trial.members)
+        for member, lines in zip(members, signals.thread_map(self._new_lines, members), strict=True):
+            is_news = [self._trial.feed(member, line) for line in lines]
+            if (any(is_news) and member != self._trial.steps[-1].away) or (lines and member not in self._heard):
+                self._news_at = time.monotonic()
+            self._heard.update([member] if lines else [])
