@@ -74,6 +74,19 @@ WORDINGS = {
         "leader": "New leader elected: {me} (epoch {term})",
         "knows": "New leader elected: {peer} (epoch {term})",
     },
+    "events": {
+        "start": "event=BOOT",
+        "candidate": "event=ELECTION_START node={me} term={term}",
+        "leader": "event=LEADER_ELECTED node={me} term={term} votes=2",
+        "follower": "event=STEP_DOWN node={me} old_term={old} new_term={term}",
+        "knows": "event=NEW_LEADER node={me} leader_id={peer} term={term}",
+    },
+    "roles": {
+        "start": "State: FOLLOWER",
+        "candidate": "State changed: CANDIDATE, Term = {term}",
+        "leader": "*** LEADER *** for term {term}",
+        "follower": "State changed: FOLLOWER, Term = {term}",
+    },
     "terse": {
         "start": "Server started",
         "candidate": "Timed out, starting election. Term: {term}",

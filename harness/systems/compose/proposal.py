@@ -8,8 +8,9 @@ The rules:
 
 1.  A line that several servers log for one election does not mean "I lead".  If it names a server, that one leads.
 2.  A pattern that makes the replay worse is left out.
-3.  Followers that are misread would be accused of having no leader.  So the file captures their leader only if the
-    replay allows it, or else only their role, or else only the end of a leadership.
+3.  Followers that are misread would be accused of having no leader.  A candidate that loses may log nothing, and a
+    trial need not show that.  So the file reads followers only if they name their leader, or their role in each line,
+    and the replay allows it.  Otherwise it only reads where a leadership ends.
 4.  The bound is BOUND_FACTOR times the slowest failover, since a split vote or a restart may take several rounds.
 """
 
@@ -44,6 +45,8 @@ UNMEASURED_BOUND_S = 30
 """The bound if the trial saw no failover."""
 SHAPES_MAX = 2000
 """Maximum number of differently worded lines that are kept of one member."""
+WORDINGS_MAX = 20
+"""Maximum number of lines that are kept of one state of a member."""
 PATTERNS_MAX = 8
 """Maximum number of patterns under one key."""
 QUOTED = 2
@@ -115,8 +118,8 @@ class Trial:
         latest[:1] = [state]
         if is_news:
             del latest[1:]
-        if (pattern := reading.shape) not in latest:
-            latest.append(pattern)
+        if (words := [token.word for token in reading.tokens]) not in latest and len(latest) < WORDINGS_MAX:
+            latest.append(words)
             self.steps[-1].lines.append(Line(member, reading))
         return is_news
 
@@ -163,7 +166,7 @@ class Trial:
                 if self._member_named(reading.leader, {}) not in ("", member):
                     return True
                 if reading.epoch is not None or reading.leader or step.action == "boot":
-                    elections[number, reading.epoch, reading.leader].add(member)
+                    elections[number, reading.leader if reading.epoch is None else reading.epoch].add(member)
         return 3 * sum(len(members) > 1 for members in elections.values()) >= len(elections) > 0
 
     def _member_named(self, name: str, ids: Mapping[str, str]) -> str:
@@ -206,12 +209,18 @@ class Trial:
             return identity, [], False
         aliases = [Pattern("alias", alias)] if alias and identity == "{host}" else []
         best: tuple[int, list[Pattern]] | None = None
+        labels = [one for step in self.steps for _, one in step.lines if one.key == "follows" and one.is_label]
+        has_labels = len({tuple(token.word for token in one.tokens) for one in labels}) > len(
+            {one.shape for one in labels}
+        )
         for style in ("leaders", "roles", "ends"):
             chosen = [*leads, *(aliases if style == "leaders" else ()), *self._others(style, ids)]
             for pattern in chosen[len(leads) :]:  # rule 2
                 fewer = [one for one in chosen if one != pattern]
                 if self.mistakes(identity, fewer, leaders) < self.mistakes(identity, chosen, leaders):
                     chosen = fewer
+            if style != "ends" and not has_labels and not any("(?P<leader>" in text for _, text in chosen):
+                continue
             if best is None or self.mistakes(identity, chosen, leaders) < best[0]:
                 best = self.mistakes(identity, chosen, leaders), chosen
         assert best is not None

@@ -50,7 +50,7 @@ _PHRASES = (
     ("no_leader", r"(?:start|begin|initiat|trigger|call)\w*(?: \w+){0,2} (?:election|campaign)(?! tim| loop| thread)"),
     ("no_leader", r"election started|campaigning"),
     ("follows", r"follow(?:s|ing)"),
-    ("label", rf"(?<!old )(?<!prev )(?<!from )(?:state|role|status) {_ROLE}"),
+    ("label", rf"(?<!old )(?<!prev )(?<!from )(?:state|role|status)(?: changed?)? {_ROLE}"),
     ("epoch", r"vot(?:ed|ing) for|grant\w*(?: \w+)? vote|vote granted|(?:updat|advanc|bump)\w*(?: \w+){0,2} term"),
 )
 """`role` and `label` stand for the key of the role that they name.  A `label` says in which role a line was logged."""
@@ -62,8 +62,11 @@ _NEGATION = re.compile(
 _NAMED = (
     rf"(?:follow(?:s|ing|er of)|recogni[sz]\w+|led by)(?: (?:the|of|new|current|leader))*{_SERVER} (?P<slot>[#@])",
     *(
-        rf"(?<!old )(?<!prev )(?:{_LEADER}){verbs}{_SERVER} (?P<slot>[#@])(?!(?: #| of #)? vote)"
-        for verbs in ("", r"(?: (?:is|now|change\w*|elected|found|detected|set|addr\w*|from \S+|to))+")
+        rf"(?<!old )(?<!prev )(?:{_LEADER}){between} (?P<slot>[#@])(?!(?: #| of #)? vote)"
+        for between in (
+            "(?: id)?",
+            rf"(?: (?:is|now|change\w*|elected|found|detected|set|addr\w*|from \S+|to))*{_SERVER}",
+        )
     ),
 )
 _SUBJECT = re.compile(r"(?P<slot>[#@])(?: #)?(?: (?:has|was|is|been))* $")
@@ -231,7 +234,7 @@ def _epochs(line: str, tokens: Sequence[Token], text: str) -> Iterator[range]:
 def _meaning(line: str, tokens: Sequence[Token], text: str) -> tuple[str, range | None, bool]:
     """The key, the phrase, and whether that is a label.  Of two changes in one line, the last counts."""
     for kind, phrase in _PHRASES:
-        if kind == "label" and (index := next(_bracketed_roles(line, tokens), None)) is not None:
+        if kind == "label" and (index := next(_labels(line, tokens), None)) is not None:
             return _key_of(tokens[index].word), range(index, index + 1), True
         if matches := list(re.finditer(rf"\b(?:{phrase})\b", text)):
             match = matches[0 if kind == "label" else -1]
@@ -240,10 +243,11 @@ def _meaning(line: str, tokens: Sequence[Token], text: str) -> tuple[str, range 
     return "", None, False
 
 
-def _bracketed_roles(line: str, tokens: Sequence[Token]) -> Iterator[int]:
+def _labels(line: str, tokens: Sequence[Token]) -> Iterator[int]:
     for index, (word, start, end) in enumerate(tokens):
         is_enclosed = re.search(r"[\[(|</:,] *$", line[:start]) and re.match(r" *[\])|>/,]", line[end:])
-        if word in ("leader", "follower", "candidate") and is_enclosed:
+        is_shouted = line[start:end].isupper() and not re.search(r"\w", line[:start][-1:] + line[end : end + 1])
+        if word in ("leader", "follower", "candidate") and (is_enclosed or is_shouted):
             yield index
 
 

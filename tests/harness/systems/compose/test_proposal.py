@@ -66,7 +66,7 @@ class Simulation:
         return next(name for name, one in self.servers.items() if one.role == "Leader" and name != step.away)
 
 
-CAPTURES_LEADER = {"plain", "numbers", "logfmt", "json", "arrows", "announced"}
+CAPTURES_LEADER = {"plain", "numbers", "logfmt", "json", "arrows", "announced", "events"}
 
 
 @pytest.mark.slow
@@ -82,6 +82,7 @@ def test_the_patterns_of_one_trial_read_another(wording: str, tmp_path: Path) ->
     claims = schema.read(tmp_path / "raft.toml").claims
     assert claims == {"convergence": "15s"} | ({} if wording == "terse" else {"unique-leader": "always"})
     assert ("(?P<leader>" in text, findings) == (wording in CAPTURES_LEADER, ["The slowest failover took 2.5 s."]), text
+    assert ("follows = " in text) == (wording in {*CAPTURES_LEADER, "labels"}), "a silent follower would be accused"
     assert text.count("\n    # peer") >= len(patterns), "a pattern comes without its lines"
 
 
