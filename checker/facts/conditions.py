@@ -255,7 +255,9 @@ class PrimaryConditions(Conditions):
             return self._majority(backed - {primary}, frozenset(near) | backed - {primary})
         reached = self._linked_with(primary, self._fit)
         needs_no_lock = not self.settings.holds_lock or (self.settings.failsafe and reached == self.voters)
-        if primary in backed or (primary in self._fit & self.hosts("leads") and needs_no_lock):
+        leads = primary in self._fit & self.hosts("leads")
+        may_resume = self.hosts("standby") <= backed  # one that is gone may have taken over, and never reported it
+        if (primary in backed and (leads or may_resume)) or (leads and needs_no_lock):
             told = {host for host in backed if self._linked_with(host, self._deciding) == self._deciding}
             return self._majority(reached & {primary, *told, *self.hosts("caught-up")}, frozenset([primary]))
         return None

@@ -13,7 +13,7 @@ The rules:
 1.  A replica that begins to lead was promoted.  Any other member that leads takes over only from a lost primary, so an
     old primary that returns as one does not.  With a lock, neither does one that has merely not stepped down yet.
 2.  What a replica was when the primary was lost, it stays for as long as that lasts.  But a fault on the replica ends
-    `caught-up`.  So does the restart of a decider that is no store, since it may have forgotten the replicas.
+    `caught-up`.  So does the return of a decider that is no store: it may not know the replicas, or find them stale.
 3.  Deciders promote the most advanced replica.  So one that they could have chosen has not diverged, unless the old
     primary still led.  Any other member may have, until it follows a primary again.
 
@@ -113,7 +113,8 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     """When a member is `caught-up` and a `standby`, if the other is the primary."""
     following, lost = _following(table, host, primary), _lost(table, primary)
     impaired = table.when(*IMPAIRING, of=host).may
-    restarts = () if settings.holds_lock else table.when("down", of=frozenset(table.run.deciders) - {primary}).may
+    watchers = frozenset(() if settings.holds_lock else table.run.deciders) - {primary}
+    restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
     setbacks = impaired | Intervals((until, until + 1) for _, until in restarts if until < FOREVER)
     hindered = setbacks | _bad_link(table, host, primary, *ON_LINKS)
     caught_up: list[Span] = []

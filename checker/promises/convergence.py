@@ -249,11 +249,14 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
             f"{plural(brief, 'leader')} fell within {seconds(table.run.detection_ns)} s; {roles}",
         )
     failover = _failover_numbers(now, duty.hosts) if isinstance(now, PrimaryConditions) else {}
+    lost = now.majority.primary if "eligible" in failover and now.majority else None
+    outage = f"nobody replaced {lost}" if lost else f"{', '.join(members)} had no {lack}"
+    roles = _describe(table, members, time) if lost else roles
     if obstacle := describe_obstacle(failover):
         roles += f"; the settings rule out every failover: {obstacle}"
     edges = table.ops_around(wait.since, wait.until)
     message = (
-        f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{', '.join(members)} had no {lack} for "
+        f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
         f"{seconds(wait.until - wait.since)} s ({_ending(table, wait)}; {wait.describe_bound()}; from op {edges[0]}): "
         f"{roles}"
     )
@@ -263,8 +266,7 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
         "leaders": len(leading) or None,
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
-    finding = findings.add_wait(kind, message, ops, wait, gray, **numbers, **failover)
-    finding.leader = now.majority.primary if "eligible" in failover and now.majority else None
+    findings.add_wait(kind, message, ops, wait, gray, **numbers, **failover).leader = lost
 
 
 def _failover_numbers(now: PrimaryConditions, hosts: frozenset[str]) -> dict[str, int]:

@@ -69,14 +69,15 @@ def no_primary(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     if old is None or since is None or until is None:
         return waits.no_leader(group, violation, proof)
     replicas, obstacle = join_names(violation.servers), describe_obstacle(violation.numbers)
+    winner = group.leadership_at(until + POLL_NS) if "recovered_s" in violation.numbers else None
     lines = [
         StoryLine(violation.time, f"The bound of {violation.numbers['bound_s']:g} s runs out, with no promotion"),
         _cause(group, old, since, since + POLL_NS),
         StoryLine(since, f"From here on, the deciders could promote {replicas}") if not obstacle else None,
-        waits.ending(group, violation, until, None),
+        _promotion(group, winner.host, until) if winner else waits.ending(group, violation, until, None),
     ]
     why = f"the settings rule out every failover: {obstacle}" if obstacle else f"the deciders could reach {replicas}"
-    return Diagnosis(f"Nobody replaced {old}; {why}", lines, (since, until))
+    return Diagnosis(f"Nobody replaced {old}{' in time' if winner else ''}; {why}", lines, (since, until))
 
 
 def _promotion(group: Group, host: str, time: int, detail: str = "") -> StoryLine:

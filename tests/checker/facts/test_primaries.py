@@ -189,12 +189,21 @@ def test_a_promotion_that_was_not_due_earns_no_verdict(tmp_path: Path) -> None:
     assert [reason.code for reason in story.finish().check(tmp_path).unknown] == ["no-failover"]
 
 
+@pytest.mark.parametrize(("synchronous", "broken"), [(True, NOT_DUE), (False, DUE)])
+def test_a_primary_need_not_resume_without_its_standby(synchronous: bool, broken: list[str], tmp_path: Path) -> None:
+    story = PrimaryStory(synchronous=synchronous, **LOCK)
+    story.kill("n1", 10, 15)
+    story.kill("n2", 14)
+    assert story.finish().check(tmp_path).broken == broken
+
+
+@pytest.mark.parametrize("effect", ["down", "paused"])
 @pytest.mark.parametrize(("replication", "broken"), [({}, NOT_DUE), (LOCK, DUE)])
-def test_a_sentinel_that_restarts_has_to_find_the_replicas_again(
-    replication: dict[str, Any], broken: list[str], tmp_path: Path
+def test_a_sentinel_that_returns_has_to_find_the_replicas_again(
+    replication: dict[str, Any], broken: list[str], effect: str, tmp_path: Path
 ) -> None:
     story = PrimaryStory(settle_s=4, **replication)
-    story.kill("d1", 6, 8)
+    story.hit([{effect: ["d1"]}], 6, 8)
     story.kill("n1", 10)
     assert story.finish().check(tmp_path).broken == broken
 
