@@ -71,14 +71,10 @@ def count(run: RunOp, results: Mapping[str, Result]) -> int:
 
 def why_no_bound(run: RunOp) -> Reason | None:
     """Returns why the run can judge no failover, whatever its faults do; None if it can."""
-    if run.lease is None and not run.standing_leader:
-        why = "the servers elect a leader only for one job; to test just that election, choose the faults with --kinds"
-    elif _promise(run) in run.unjudged:
-        why = f'no bound says how long one may take; add {_promise(run)} = "30s", or your own bound, under [claims]'
-        why += " in a system file"
-    else:
+    if _promise(run) not in run.unjudged:
         return None
-    return Reason(NO_BOUND, f"no failover of {run.subject} can be judged, because {why}")
+    why = f'no bound says how long one may take; add {_promise(run)} = "30s", or your own bound, under [claims]'
+    return Reason(NO_BOUND, f"no failover of {run.subject} can be judged, because {why} in a system file")
 
 
 def why_none(run: RunOp) -> Reason:

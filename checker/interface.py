@@ -30,12 +30,10 @@ Category = Literal["safety", "liveness"]
 """Safety: a report can break it, and nothing repairs it later.  Liveness: it breaks when something does not happen
 within a bound."""
 
-Need = Literal[
-    "epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "standing leader", "step-downs"
-]
+Need = Literal["epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "bounds", "step-downs"]
 """What a system must provide, beyond who leads: the epoch of each leader; each server's vote; the disk of a server that
-died; its epoch across restarts; a leader's evidence; clients that write and read; clients that append to lists; a
-leader at all times; a report when a leader gives up."""
+died; its epoch across restarts; a leader's evidence; clients that write and read; clients that append to lists; the
+timeouts from which bounds follow; a report when a leader gives up."""
 
 DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage", "refusal"]
 """How a fault that changed a server's data can explain a violation (`checker.facts.forgetting.damage`)."""

@@ -49,11 +49,15 @@ class Process:
         """Its command line."""
         return _text(f"/proc/{self.pid}/cmdline").rstrip("\0").split("\0")
 
+    @property
+    def command(self) -> list[str]:
+        """What its container was started with, or else `argv`, which some servers overwrite with a title."""
+        return list(_container().get("args", self.argv))
+
     @cached_property
     def env(self) -> dict[str, str]:
         """Its environment.  Some servers overwrite theirs with a title, so that of their container counts too."""
-        bundle = json.loads(_run_file("container/config.json") or "{}")
-        entries = [*bundle.get("process", {}).get("env", ()), *_text(f"/proc/{self.pid}/environ").split("\0")]
+        entries = [*_container().get("env", ()), *_text(f"/proc/{self.pid}/environ").split("\0")]
         return dict(entry.split("=", 1) for entry in entries if "=" in entry)
 
     @property
@@ -174,6 +178,11 @@ def _endpoint(text: str) -> tuple[str, int]:
     packed = b"".join(struct.pack("=I", int(word, 16)) for word in re.findall(".{8}", address))
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
     return socket.inet_ntop(family, packed).removeprefix("::ffff:"), int(port, 16)
+
+
+def _container() -> dict[str, list[str]]:
+    """How the first process of this host's container was started; empty if there is none."""
+    return dict(json.loads(_run_file("container/config.json") or "{}").get("process", {}))
 
 
 def _run_path(name: str) -> str:

@@ -377,7 +377,7 @@ PROMISE = Promise(
     category="liveness",
     check=check,
     violation_types=(NO_LEADER,),
-    needs=("standing leader",),
+    needs=("bounds",),
     bound=Bound("convergence_s", longest_stat="longest_without_leader_s"),
     is_broken_unclaimed=_went_without_leader,
     stat_labels={

@@ -116,7 +116,7 @@ PROMISE = Promise(
     category="liveness",
     check=check,
     violation_types=(STALE_LEADER,),
-    needs=("standing leader", "step-downs"),
+    needs=("bounds", "step-downs"),
     bound=Bound("stepping_down_s", longest_stat="longest_s"),
     stat_labels={
         "bound_s": "time bound",

@@ -81,7 +81,6 @@ def run_value(
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
         **({"without_data": list(clients.without)} if clients and clients.without else {}),
         **({"dirty_reads": True} if clients and not clients.committed_reads else {}),
-        **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"must_recover": True} if profile.features.must_recover else {}),
         **({} if (strict := profile.features.strict_epochs) == profile.words.zab else {"strict_epochs": strict}),
         **({"durable_epochs": True} if profile.features.durable_epochs else {}),

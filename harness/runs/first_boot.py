@@ -51,7 +51,7 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.servers.names import nodes_of
 from onethrone.harness.runs.trial import USUALLY_S, TrialRun
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
 from onethrone.harness.systems.compose import document, guess, knowledge, recognition, variables
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import system as compose
@@ -264,7 +264,7 @@ def _recognized(
         names = [log.name for log in (*tier.voters, *tier.observers)]
         servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
         return document.recognized(tier, logs, document.inspected(tier, servers, project.services.values()))
-    answers = lab.ask(described, tier.members)
+    answers = lab.ask(described, tier.members, tier.deciders)
     observers = [log for log in tier.voters if not answers[log.name].votes]
     voters = [log for log in tier.voters if log not in observers]
     if len(voters) >= tier.members_min and not file.members:
@@ -347,17 +347,24 @@ class _Lab:
         host = self.hosts[name]
         return self.deployment.order.has_failed(host) or (host in self.cluster.servers and self.is_gone(name))
 
-    def ask(self, described: SystemFile, members: Collection[str]) -> dict[str, Answer]:
+    def ask(self, described: SystemFile, members: Collection[str], deciders: Collection[str] = ()) -> dict[str, Answer]:
         """Run a file's `[in_force]` on the hosts of these members, and of the other services if it wants that."""
-        others = [name for name in self.hosts if described.in_force.services and not self.is_gone(name)]
+        others = [name for name in self.hosts if name not in members and not self.is_gone(name)]
         run = self.deployment.installation.directory
-        hosts = {
-            name: partial(
-                attach.run_script, self.cluster, self.hosts[name], os.path.dirname(run), {"ONETHRONE_RUN": run}
-            )
-            for name in (*members, *others)
-        }
-        return in_force.ask(described, hosts)
+
+        def on_host(name: str) -> in_force.Run:
+            env = {"ONETHRONE_RUN": run, "ONETHRONE_ROLE": "member" if name in members else "service"}
+            return partial(attach.run_script, self.cluster, self.hosts[name], os.path.dirname(run), env)
+
+        hosts = {name: on_host(name) for name in (*members, *(others if described.in_force.services else ()))}
+        proxies = [name for name in others if described.replication and name not in deciders]
+        env = {"ONETHRONE_DECIDERS": " ".join(deciders), "ONETHRONE_SERVICES": " ".join(self._endpoints(proxies))}
+        return in_force.ask(described, hosts, env)
+
+    def _endpoints(self, names: Collection[str]) -> list[str]:
+        """Each NAME:PORT at which these services listen."""
+        servers = [one for one in signals.thread_map(self.server, names) if isinstance(one, RunningServer)]
+        return [f"{one.host}:{port}" for one in servers for port in sorted(one.listens)[:PORTS_MAX]]
 
     def aliases(self, project: Project) -> dict[str, list[str]]:
         """The further names and the addresses of each service."""

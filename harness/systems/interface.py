@@ -306,8 +306,6 @@ class Features:
         groups_prepared: Whether it has no group, and so no leader, until `ServerSpec.prepare` has created one.
         one_group: With many leaders, the settings that leave one group for clients, such as `{"streams": 1}`.
             `failover` uses them, because it needs a fault to affect every write.
-        standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
-            without a leader is then not measured, unless a claim bounds it.
         must_recover: Whether it should have a leader in full recovery even if it does not claim `convergence`.  A run
             is otherwise unknown.
         strict_epochs: Whether it claims that a leader that has stepped down never resumes its epoch, as ZooKeeper does.
@@ -325,7 +323,6 @@ class Features:
     many_leaders: bool = False
     groups_prepared: bool = False
     one_group: Mapping[str, Any] = field(default_factory=dict)
-    standing_leader: bool = True
     must_recover: bool = False
     strict_epochs: bool = False
     durable_epochs: bool = False

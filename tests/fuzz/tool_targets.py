@@ -192,6 +192,24 @@ _EVENTS = b"""{"started": 4711}
 {"tick_s": 16}
 {"ended": "it hung"}
 """
+_SENTINEL = rb"""start = "exec redis-sentinel sentinel.conf {flags}"
+id = "000000000000000000000000000000000000000{sid}"
+detect_s = "{down_after_ms + 500}ms"
+log_format = "redis-sentinel"
+settings = { down_after_ms = 1000, flags = "" }
+files."sentinel.conf" = "sentinel monitor main {first} 6379 2"
+events.elected = "+elected-leader"
+claims = { unique-leader = "always", votes = "always" }
+
+[patterns]
+no_leader = '\+monitor master main '
+votes = '\+vote-for-leader (?P<leader>\w+) (?P<epoch>\d+)'
+leads = '''
+\+vote-for-leader {id} (?P<epoch>\d+)
+\+elected-leader master main '''
+follows = '\+config-update-from sentinel (?P<leader>\w+)'
+error = '-failover-abort-[a-z-]+'
+"""
 _SENTINEL_LOG = b"""+monitor master main 10.0.0.1
 +new-epoch 1
 +vote-for-leader 0000000000000000000000000000000000000001 1
@@ -219,7 +237,7 @@ def _system_on_run(box: Box) -> list[str]:
 def _system(box: Box) -> list[str]:
     rng = box.rng
     polls = rng.randrange(2)
-    text = _POLLED if polls else (ROOT / "harness/systems/catalog/redis-sentinel/system.toml").read_bytes()
+    text = _POLLED if polls else _SENTINEL
     log = _EVENTS if polls else _SENTINEL_LOG
     if rng.randrange(3):
         text = _changed(box, text, ".toml")

@@ -320,6 +320,69 @@ def zookeeper() -> Image:
     )
 
 
+_REDIS_ENTRYPOINT = """#!/bin/sh
+case $1 in -* | *.conf) set -- NAME-server "$@" ;; esac
+if [ "$1" = NAME-server ] && [ "$(id -u)" = 0 ]; then
+    chown -R app .
+    exec gosu app "$0" "$@"
+fi
+exec "$@"
+"""
+_BITNAMI_REDIS = """#!/bin/bash
+etc=/opt/bitnami/redis/etc
+password=${REDIS_PASSWORD_FILE:+$(cat "$REDIS_PASSWORD_FILE")}
+{
+    echo "port ${REDIS_PORT_NUMBER:-6379}"; echo "dir /bitnami"; echo "appendonly yes"; echo "protected-mode no"
+    echo "requirepass \\"${password:-$REDIS_PASSWORD}\\""; echo "masterauth \\"$REDIS_MASTER_PASSWORD\\""
+    [ "${REDIS_REPLICATION_MODE:-master}" = master ] ||
+        echo "replicaof $REDIS_MASTER_HOST ${REDIS_MASTER_PORT_NUMBER:-6379}"
+} > $etc/redis.conf
+exec redis-server $etc/redis.conf $REDIS_EXTRA_FLAGS
+"""
+_BITNAMI_SENTINEL = """#!/bin/bash
+conf=/opt/bitnami/redis-sentinel/etc/sentinel.conf name=${REDIS_MASTER_SET:-mymaster}
+[ -f $conf ] || {
+    echo "port ${REDIS_SENTINEL_PORT_NUMBER:-26379}"; echo "sentinel resolve-hostnames yes"
+    echo "sentinel monitor $name $REDIS_MASTER_HOST ${REDIS_MASTER_PORT_NUMBER:-6379} ${REDIS_SENTINEL_QUORUM:-2}"
+    echo "sentinel down-after-milliseconds $name ${REDIS_SENTINEL_DOWN_AFTER_MILLISECONDS:-60000}"
+    echo "sentinel failover-timeout $name ${REDIS_SENTINEL_FAILOVER_TIMEOUT:-180000}"
+    [ -z "$REDIS_MASTER_PASSWORD" ] || echo "sentinel auth-pass $name $REDIS_MASTER_PASSWORD"
+    [ -z "$REDIS_SENTINEL_PASSWORD" ] || echo "requirepass $REDIS_SENTINEL_PASSWORD"
+} > $conf
+exec redis-sentinel $conf
+"""
+
+
+@functools.cache
+def redis(name: str = "redis", folder: str = "/usr/bin") -> Image:
+    """Debian's Redis, or the Valkey in a folder, laid out as in the official image.  It has no protected mode."""
+    server, cli = f"{folder}/{name}-server", f"{folder}/{name}-cli"
+    # Unlike ours, the official binary lets other hosts in without a password.
+    wrapper = f'#!/bin/bash\nexec -a "${{0##*/}}" {server} "$@" --protected-mode no\n'
+    programs = {f"/usr/local/bin/{name}-{kind}": wrapper for kind in ("server", "sentinel")}
+    entrypoint = {"/usr/local/bin/docker-entrypoint.sh": _REDIS_ENTRYPOINT.replace("NAME", name), "/data/": ""}
+    return with_programs(name, server, cli).derive(
+        name,
+        programs | entrypoint,
+        Entrypoint=["docker-entrypoint.sh"],
+        Cmd=[f"{name}-server"],
+        Env=[f"PATH={_PATH}:{folder}"],
+        WorkingDir="/data",
+        Volumes={"/data": {}},
+    )
+
+
+@functools.cache
+def bitnami(name: str) -> Image:
+    """Debian's Redis with the variables of Bitnami's image `redis` or `redis-sentinel`.  It runs as the user app."""
+    folders = [member(path, uid=1001, gid=1001) for path in ("bitnami/", f"opt/bitnami/{name}/etc/")]
+    script = member("run.sh", _BITNAMI_REDIS if name == "redis" else _BITNAMI_SENTINEL)
+    image = redis().derive(
+        f"bitnami-{name}", [member("opt/bitnami/"), member(f"opt/bitnami/{name}/"), *folders, script]
+    )
+    return image.derive(image.name, Entrypoint=[], Cmd=["/run.sh"], User="1001", WorkingDir="/", Volumes={})
+
+
 # ---- the registry ----------------------------------------------------------------------------------------------------
 
 

@@ -95,8 +95,7 @@ def fault_names(words: Iterable[str]) -> tuple[str, ...]:
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
     """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
-    if not (profile := system_of(plan).profile()).features.standing_leader and not profile.lease:
-        raise UsageError(f"{profile.name} has no standing leader, so there is no time without one to measure")
+    profile = system_of(plan).profile()
     for name in names:
         if name in SIZED and name not in faults():
             remedy = "Add --tolerance 10m to find out how much of it the system takes."

@@ -314,7 +314,7 @@ def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
 
 def check_times(ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile) -> Iterator[Finding]:
     """The measured times, beside those that the system states."""
-    for round_ in rounds if profile.features.standing_leader else ():
+    for round_ in rounds:
         if round_.fault in (KILL, CUT) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
             yield _check_failover(round_, profile.timing.detect_s)
     if (boot_s := _boot_s(ops)) is not None:

@@ -21,7 +21,7 @@ from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.compose import guess, knowledge, proposal, recognition
 from onethrone.harness.systems.compose.proposal import Trial
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
-from onethrone.harness.systems.compose.system import formats, members_of, project_of
+from onethrone.harness.systems.compose.system import format_of, formats, members_of, project_of
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
@@ -51,7 +51,7 @@ class Recognized(msgspec.Struct, frozen=True):
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Collection[Service] = ()) -> Tier | None:
     """The tier that the file asks for, or else a database with deciders, or else the largest one, if there is any."""
     if file.members:
-        tiers = [recognition.tier_of([logs[name] for name in file.members], logs.values())]
+        tiers = [recognition.tier_of([logs[name] for name in file.members], logs.values(), format_of(file.system))]
     else:
         tiers = [tier for tier in recognition.tiers(logs) if file.system in ("", tier.format.name)]
     completed = [recognition.with_deciders(tier, logs, services) for tier in tiers if tier]
@@ -103,6 +103,15 @@ def checked_tier(
         else "In this file,"
     )
     failures = [f"{name} exited: {exit_reason(logs[name].lines) or _sample(logs[name])}" for name in exited]
+    if tier and not tier.format.standing_leader:
+        hint = f'{describe} list them as `members`, and add system = "{tier.format.name}"'
+        raise UsageError(
+            "\n".join([f"{tier} only decides the failover of other servers, and a run tests those", *failures]),
+            where=_shown(path),
+            remedy="Remove `members` and `init`."
+            if file.members
+            else f"Their logs show no start. If they run: {hint}.",
+        )
     if tier is None or len(tier.voters) < tier.members_min:
         seen = [str(each) for each in recognition.tiers(logs)]
         problem = f"a cluster needs {tier.members_min if tier else 0} members, and the logs show only {'; '.join(seen)}"
@@ -117,14 +126,6 @@ def checked_tier(
             remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
             + (" But first see why a service exited." if failures else "")
             + (_BUFFERED if not any(log.lines for log in logs.values()) else ""),
-        )
-    if not (tier.format.standing_leader or tier.leaders or file.init):
-        raise UsageError(
-            f"{tier} elects a leader only for a failover, and no fault would hit the servers that it watches, "
-            "so Onethrone cannot test that failover",
-            where=_shown(path),
-            remedy=f"{describe} list the `members`, and give `init` a command that forces a failover. "
-            "With --kinds, a run then tests only their election.",
         )
     if late := late_databases(file, tier, logs):
         samples = [f"{name} logs: {_sample(logs[name])}" for name in late if name not in exited]

@@ -210,10 +210,14 @@ def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collect
     return clusters
 
 
-def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog] = ()) -> Tier | None:
-    """The tier of members that the user has named, even if they elected nobody.  None unless they have one format."""
-    first = members[0].format
-    if first is None or any(log.format is not first for log in members):
+def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog], named: LogFormat | None) -> Tier | None:
+    """The tier of members that the user has named, even if they elected nobody.  None unless they have one format.
+
+    A database needs no log, since it is polled.  So if the user has `named` that format too, its logs may show none.
+    """
+    default = named if named and decided_by(named) else None
+    first = members[0].format or default
+    if first is None or any((log.format or default) is not first for log in members):
         return None
     return Tier(first, members, [log for log in others if log.format is first and log.role == "OBSERVING"])
 

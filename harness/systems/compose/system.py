@@ -57,7 +57,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.toml_system import claims, in_force, placeholders, programs, schema
+from onethrone.harness.systems.toml_system import claims, in_force, log_format, placeholders, programs, schema
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.system import TomlSystem, first_comment, settings_class, with_settings
 from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, SystemFile
@@ -120,14 +120,14 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             yield Problem("assumed.settings", key, "needs a number, a flag or a word, like that setting's default")
         elif not described and type(value) not in (int, float) and key not in ("flags", "config"):
             yield Problem("assumed.settings", key, "needs a number")  # a text may name a program to fetch
-    names = [each.name for each in formats()] if file.system else []
+    names = dict.fromkeys(each.name for each in formats()) if file.system else ()
     if file.system and file.system not in names:
         yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
 
 
 def _members_min(file: SystemFile) -> int:
     """Only a first boot shows whether the servers are a primary and its replicas, unless the file says so."""
-    is_database = any(each.name == file.system and decided_by(each) for each in (formats() if file.system else ()))
+    is_database = (known := format_of(file.system)) and decided_by(known)
     may_be_one = file.replication or is_database or (needs_first_boot(file) and not file.system)
     return guess.REPLICATED_MIN if may_be_one else guess.MEMBERS_MIN
 
@@ -155,9 +155,12 @@ def needs_first_boot(file: SystemFile) -> bool:
 @cache
 def formats() -> list[LogFormat]:
     """The formats that can be recognized: those of `import`, and the logs of the catalog's other systems."""
-    by_name = {each.name: each for each in registry.log_formats()}
-    others = [name for name in registry.names() if registry.in_catalog(name) and name not in by_name]
-    return [*by_name.values(), *map(registry.log_format, others)]
+    return [*registry.log_formats(), *log_format.of_servers().values()]
+
+
+def format_of(system: str) -> LogFormat | None:
+    """The format of the members' log, if they are this system.  That of its deciders may have the same name."""
+    return {each.name: each for each in formats()}.get(system) if system else None
 
 
 def described_by(file: SystemFile, system: str) -> SystemFile | None:
@@ -234,7 +237,7 @@ class ComposeSystem(TomlSystem):
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
         self._create_names = partial(MemberNames, self._members)
         super().__init__(file, ensemble)
-        self._format = registry.log_format(file.system) if file.system else None
+        self._format = format_of(file.system)
 
     def _member(self, host: str) -> str:
         return self._members[host].name
@@ -264,9 +267,7 @@ class ComposeSystem(TomlSystem):
         others = guess.in_order(self._project.services.keys() - self._member_names)
         return replace(
             profile,
-            features=replace(
-                profile.features, must_recover=profile.features.standing_leader and "convergence" not in file.claims
-            ),
+            features=replace(profile.features, must_recover="convergence" not in file.claims),
             name=file.name,
             title=file.title or (self._format.title if self._format else file.name),
             systems={host: one.name for host, one in self._members.items()},
@@ -336,7 +337,6 @@ class ComposeSystem(TomlSystem):
             ports=ports,
             claims=(*own.claims, PromiseClaim("unique-leader")),
             words=self._format.words,
-            features=replace(own.features, standing_leader=self._format.standing_leader),
             reports_from="the level and the layout of the members' logs",
         )
 
@@ -348,7 +348,7 @@ class ComposeSystem(TomlSystem):
             lacking.update([] if self._format.has_epochs else ["epochs"])
             result = attached.only_reported(result, lacking, "the members' default log does not have the data for it")
         if why := self._assumed.no_bounds:
-            result = attached.only_reported(result, {"standing leader"}, f"no bound is known: {why}")
+            result = attached.only_reported(result, {"bounds"}, f"no bound is known: {why}")
         if profile.clients is None:
             result = attached.only_reported(result, {"clients"}, self._assumed.no_clients or "there are no [clients]")
         if self._file.clients is not None:

@@ -49,7 +49,7 @@ _SPECIAL_CLAIMS = {"mutual-exclusion": ("always", "strict", "reported"), "takeov
 _OF_THE_STORE = "is for servers, and this file describes candidates; put it into the store's own file"
 _FOR_SERVERS = {
     **dict.fromkeys(("init", "join", "after_start", "step_down", "data_dir", "stored", "skew_clock"), _OF_THE_STORE),
-    **dict.fromkeys(("id", "aliases", "epoch_word", "leader_word", "follower_word", "standing_leader"), _OF_THE_STORE),
+    **dict.fromkeys(("id", "aliases", "epoch_word", "leader_word", "follower_word"), _OF_THE_STORE),
     "as_store": _OF_THE_STORE,
     "clients": "is for servers; the candidates are the store's clients",
     "detect_s": "is for servers; write the length of the lease as [lease] duration_s",

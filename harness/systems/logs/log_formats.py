@@ -183,7 +183,7 @@ class LogFormat(Protocol):
         title: What reports call it.
         words: The system's words for a leader, an epoch and so on.
         has_epochs: Whether its default level shows the epoch of a leader.  If not, `unique-leader` is not judged.
-        standing_leader: See `Features.standing_leader`.
+        standing_leader: False if its servers elect a leader only for one job, as Sentinels do for a failover.
         run_as: The system that a run can start to repeat an incident, or "" if there is none.
 
     It may also have `has_quorum = False`, if a leader needs no followers, and `decided_by`, the names of the formats

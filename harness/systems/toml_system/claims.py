@@ -121,7 +121,6 @@ def _unmet_needs(file: SystemFile, promise: Promise) -> list[str]:
             file.clients is None or bool(file.clients.command or file.clients.append),
             "needs [clients] append, to add a value to a list",
         ),
-        "standing leader": (file.standing_leader, "needs a standing leader, and the file says standing_leader = false"),
         "step-downs": (
             bool(file.sources("no_leader", "steps_down")),
             "needs a pattern steps_down or no_leader, to show a leader giving up",

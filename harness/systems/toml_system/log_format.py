@@ -103,13 +103,22 @@ def built_in() -> dict[str, FileLogFormat]:
     formats = {}
     for name, path in catalog.log_formats().items():
         file = schema.read_for_import(catalog.systems().get(name, path))
+        run_as = name if name in file.imports.decided_by or (file.start and file.log_format == name) else ""
         if file.start and file.log_format != name:
             file = schema.read_for_import(path)
-        formats[name] = FileLogFormat(file, run_as=name if file.start else "")
+        formats[name] = FileLogFormat(file, run_as)
     for name, path in catalog.log_formats().items():
         if base := toml.read(path, noun="log format").get("log_format"):
             formats[base].variants.append(formats[name])
     return formats
+
+
+@cache
+def of_servers() -> dict[str, FileLogFormat]:
+    """The formats of the catalog's systems whose servers have none among the `built_in` ones, by name."""
+    files = {name: schema.read_for_import(path) for name, path in catalog.systems().items()}
+    others = [name for name, file in files.items() if name not in built_in() or name in file.imports.decided_by]
+    return {name: FileLogFormat(files[name], run_as=name) for name in others}
 
 
 class FileLogFormat:
@@ -123,7 +132,7 @@ class FileLogFormat:
         self.variants: list[FileLogFormat] = []
         """The formats that extend this one.  A line that they recognize is theirs."""
         self.name, self.title, self.run_as = file.name, file.title or file.name, run_as
-        self.standing_leader, self.has_quorum = file.standing_leader, file.imports.quorum
+        self.standing_leader, self.has_quorum = file.imports.standing_leader, file.imports.quorum
         self.decided_by = file.imports.decided_by
         self.words = Vocabulary(
             file.epoch_word, file.leader_word, file.follower_word, f"looking for a {file.leader_word}"

@@ -243,7 +243,6 @@ class TomlSystem:
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             clients=self._clients(),
             features=Features(
-                standing_leader=file.standing_leader,
                 strict_epochs=file.claims.get("unique-leader") == "strict",
                 durable_epochs=file.claims.get("unique-leader") == "durable",
                 survives_power_cut=file.survives_power_cut,

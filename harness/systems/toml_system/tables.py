@@ -126,6 +126,8 @@ class ImportsTable(PatternsTable, frozen=True):
     """The pattern of a line that only a server with a vote logs.  Without it, any server with a role has a vote."""
     restarts_itself: bool = False
     """Whether one process may log several starts."""
+    standing_leader: bool = True
+    """False if the servers elect a leader only for one job, such as the failover of a primary that they watch."""
     decided_by: Texts = ()
     """The log formats of the servers that may decide its failover (`harness.systems.compose.recognition`)."""
 
@@ -310,8 +312,6 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Maximum seconds from a server's start until it is up."""
     lookups: LookupTimes = LookupTimes()
     """How long a server waits for a silent resolver, and remembers answers."""
-    standing_leader: bool = True
-    """False if the system elects a leader only for one job, such as a failover."""
     skew_clock: bool = True
     """False leaves out the fault `clock`, for a system that relies on correct clocks."""
     survives_power_cut: bool = False

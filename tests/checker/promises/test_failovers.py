@@ -69,7 +69,6 @@ def test_a_fault_that_was_not_verified_makes_no_failover(tmp_path: Path) -> None
     ("story", "advice"),
     [
         (good(default_faults=True, unjudged=["convergence"]), "add convergence = "),
-        (good(default_faults=True, standing_leader=False), "--kinds"),
         (handover(run={"default_faults": True, "unjudged": ["takeover"]}), "add takeover = "),
     ],
 )

@@ -35,7 +35,7 @@ def corpus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Corpus]:
 @pytest.fixture(autouse=True)
 def _in_a_copy(corpus: Corpus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(shutil.copytree(corpus.saved, tmp_path / "saved"))
-    shutil.copy(ROOT / "harness/systems/catalog/redis-sentinel/system.toml", "thing.toml")
+    shutil.copy(ROOT / "tests/findings/systems/sentinel.toml", "thing.toml")
     Path("log").write_text('onethrone> {"answer": "", "at_s": 1, "took_s": 1}\n')
 
 
@@ -113,7 +113,6 @@ def test_a_wrong_option_is_refused(command: str, capsys: pytest.CaptureFixture[s
 
 
 def test_failover_accepts_a_system_that_a_file_describes() -> None:
-    Path("thing.toml").write_text(Path("thing.toml").read_text().replace("standing_leader = false", ""))
     assert exit_code("failover --system thing.toml") == STARTED
 
 

@@ -81,8 +81,7 @@ def test_consul_is_read_back_although_its_gossip_has_lost_a_server(tmp_path: Pat
 @pytest.mark.catalog
 @pytest.mark.parametrize("system", [*SYSTEMS, *OLDEST])
 def test_a_drawn_run_does_not_accuse(system: str, tmp_path: Path) -> None:
-    kinds = "--kinds partition,kill,stop,pause,clock" * (system == "redis-sentinel")  # its failover has no bound
-    assert_not_accused(judge(tmp_path, f"run --system {system} --seed 1 {kinds}"), tmp_path / "latest")
+    assert_not_accused(judge(tmp_path, f"run --system {system} --seed 1"), tmp_path / "latest")
 
 
 @pytest.mark.catalog

@@ -160,7 +160,7 @@ def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> Non
     ],
 )
 def test_init_writes_at_most_15_lines_that_do_what_the_options_do(words: str, capsys: Capture) -> None:
-    shutil.copy(ROOT / "harness/systems/catalog/redis-sentinel/system.toml", "thing.toml")
+    shutil.copy(ROOT / "tests/findings/systems/sentinel.toml", "thing.toml")
     assert command(capsys, "campaign", "--init", *words.split())[0] == 0
     assert len(Path("campaign.toml").read_text().splitlines()) <= 15
     assert dry_run(capsys) == dry_run(capsys, *words.split())

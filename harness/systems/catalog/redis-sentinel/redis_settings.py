@@ -1,0 +1,101 @@
+"""Prints the settings in force of the Redis, the Valkey or the Sentinel on this host (docs/system-files.md)."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import sys
+import time
+from collections.abc import Iterable
+from typing import Any
+
+from redis_client import ERRORS, INFO, MAY_WRITE, Sentinels, call, connect, info, log_in, processes
+
+from onethrone import on_host
+
+TIMEOUT_S = 2.0
+HELLO_S = 3.0
+"""Seconds in which every Sentinel announces itself."""
+PROXY_TRIES = 4
+"""A port that spreads its connections over all servers reaches the primary now and then."""
+_OF_SENTINEL = {
+    "down_after_ms": "down-after-milliseconds",
+    "failover_timeout_ms": "failover-timeout",
+    "quorum": "quorum",
+}
+
+
+def _table(pairs: list[str]) -> dict[str, str]:
+    return {key: pairs[2 * index + 1] for index, key in enumerate(pairs[::2])}
+
+
+def _timeouts(primaries: Iterable[list[str]]) -> dict[str, Any]:
+    """The largest of each, from what Sentinels say about primaries."""
+    tables = list(map(_table, primaries))
+    return {name: max(int(one[key]) for one in tables) for name, key in _OF_SENTINEL.items() if tables}
+
+
+def _leads_here(process: on_host.Process, endpoint: str, identity: str) -> bool:
+    host, port = endpoint.split(":")
+    with contextlib.suppress(*ERRORS, KeyError, AttributeError):  # it may be any service
+        connections = (log_in(process, host, int(port), INFO, TIMEOUT_S / 2) for _ in range(PROXY_TRIES))
+        return all(info(connection, "server")["run_id"] == identity for connection in connections)
+    return False
+
+
+def _config(connection: Any) -> dict[str, str]:
+    """Many take the command CONFIG away.  INFO then shows a replica's priority, and that a primary needs replicas."""
+    try:
+        return _table(call(connection, "CONFIG", "GET", "*replica*"))
+    except ERRORS:
+        state = info(connection, "replication")
+        needs = int(state["connected_slaves"]) if "min_slaves_good_slaves" in state else 0
+        return {"replica-priority": state.get("slave_priority", ""), "min-replicas-to-write": str(needs)}
+
+
+def _of_server(process: on_host.Process) -> dict[str, Any]:
+    sentinels, connection = Sentinels(), connect(process, INFO, TIMEOUT_S)
+    config, about = _config(connection), info(connection, "server")
+    time.sleep(HELLO_S)
+    timeouts, lag_s = _timeouts(sentinels.ask("master", TIMEOUT_S)), int(config.get("min-replicas-max-lag", 10))
+    settings = {
+        **timeouts,
+        "valkey": "valkey_version" in about,
+        "min_replicas": int(config["min-replicas-to-write"]) if lag_s else 0,
+        "max_lag_s": lag_s,
+    }
+    answer = {"settings": settings, "client_port": connection.port, "ports": [connection.port]}
+    answer["eligible"] = config["replica-priority"] != "0"
+    if info(connection, "replication")["role"] == "master":
+        endpoints = os.environ.get("ONETHRONE_SERVICES", "").split()
+        proxies = (one for one in endpoints if _leads_here(process, one, about["run_id"]))
+        settings["via"] = next(proxies, "Sentinel" if timeouts else "")
+        answer["notes"] = [] if settings["via"] else ["no client asks the Sentinels, since none of them lets it in"]
+    if not (timeouts or os.environ.get("ONETHRONE_DECIDERS") or processes(sentinels=True)):
+        answer["no_bounds"] = "no Sentinel that watches these servers tells its timeouts"
+    try:
+        connect(process, MAY_WRITE, TIMEOUT_S)
+    except ERRORS as error:
+        answer["no_clients"] = f"no client may write: {error}"
+    return answer
+
+
+def settings_in_force() -> dict[str, Any]:
+    """A service that is neither has nothing to say."""
+    servers, sentinels = processes(sentinels=False), processes(sentinels=True)
+    if len(sentinels) > 1 or len(servers) > 1:
+        return {"no_bounds": "a host runs several servers or several Sentinels, and a fault would hit them all"}
+    answer = _of_server(servers[0]) if servers and os.environ.get("ONETHRONE_ROLE") != "service" else {}
+    for process in sentinels:
+        command = ("SENTINEL", "masters")
+        timeouts = _timeouts(call(connect(process, command, TIMEOUT_S), *command))
+        answer.update(decides=True, settings={**timeouts, **answer.get("settings", {})})
+    return answer
+
+
+if __name__ == "__main__":
+    try:
+        print(json.dumps(settings_in_force()))
+    except ERRORS as error:
+        sys.exit(str(error))
