@@ -110,9 +110,9 @@ def etcd_services(image_name: str, count: int) -> dict[str, dict[str, Any]]:
     return {name: {"image": image_name, "command": flags.format(name, cluster)} for name in names}
 
 
-def configuration(name: str, store: Mapping[str, Any], port: int = 5432, **dcs: Any) -> dict[str, Any]:
+def configuration(name: str, store: Mapping[str, Any], password: str, **dcs: Any) -> dict[str, Any]:
     """Patroni's configuration for one member, whose PostgreSQL needs a password."""
-    users = {key: {"username": key[:5], "password": f"word-of-{key}"} for key in ("superuser", "replication")}
+    users = {key: {"username": key[:5], "password": password} for key in ("superuser", "replication")}
     return {
         "scope": "pg",
         "name": name,
@@ -120,8 +120,8 @@ def configuration(name: str, store: Mapping[str, Any], port: int = 5432, **dcs: 
         "restapi": {"listen": "0.0.0.0:8008", "connect_address": f"{name}:8008"},
         "bootstrap": {"dcs": TIMEOUTS | dcs, "initdb": ["no-sync"]},
         "postgresql": {
-            "listen": f"0.0.0.0:{port}",
-            "connect_address": f"{name}:{port}",
+            "listen": "0.0.0.0:5432",
+            "connect_address": f"{name}:5432",
             "data_dir": "/var/lib/postgresql/data",
             "basebackup": {"checkpoint": "fast"},
             "pg_hba": ["local all all trust", "host all all all md5", "host replication all all md5"],
