@@ -86,6 +86,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "Compose file, untrusted": partial(unpack, "compose-file"),
     "lease": partial(unpack, "lease"),
     "lease, untrusted": partial(unpack, "lease"),
+    "primary": partial(unpack, "primary"),
     "live cluster": partial(unpack, "live-cluster"),
     "attached": attached,
     "attached, untrusted": attached,

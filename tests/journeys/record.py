@@ -175,6 +175,13 @@ def lease() -> None:
     _onethrone("run --system etcdctl.toml --set lease_s=3 --kinds partition,stop --seed 1 --time-limit 30", 1)
 
 
+def primary() -> None:
+    """PostgreSQL with Patroni.  Beside a frozen Patroni, a primary takes writes that are then lost."""
+    plan = FEW_WRITES + '[nemesis]\nscenarios = ["frozen-agent"]\n'
+    options = "--system patroni/stores=1 --hosts lab:2 --max-lost-writes 0 --seed 1 --time-limit 60"
+    _onethrone(f"run --plan plan.toml {options}", 1, plan)
+
+
 def live_cluster() -> None:
     """A test's faults, with a note and an operation of its own."""
     Path("plan.toml").write_text(FEW_WRITES + FAST_SERVER)
@@ -232,6 +239,7 @@ RECORDINGS = {
         toml_system,
         compose_file,
         lease,
+        primary,
         live_cluster,
         attached,
         campaign,

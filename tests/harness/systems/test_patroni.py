@@ -1,0 +1,52 @@
+"""What follows from the settings of PostgreSQL with Patroni, and what its log and its poll show."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from tests.harness.systems.test_catalog import story
+
+
+def profile(**settings: Any) -> Profile:
+    ensemble = Ensemble({"n1": Node("n1", 1), "n2": Node("n2", 2)})
+    return registry.create("patroni", registry.load("patroni").Settings(**settings), ensemble).profile()
+
+
+@pytest.mark.parametrize(
+    ("mode", "commit", "claim", "replicas_required"),
+    [
+        ("off", "on", "reported", 0),
+        ("on", "on", "reported", 0),
+        ("strict", "on", "always", 1),
+        ("strict", "remote_apply", "always", 1),
+        ("strict", "remote_write", "reported", 1),
+        ("strict", "local", "reported", 0),
+    ],
+)
+def test_only_strict_mode_with_flushed_commits_claims_no_loss(
+    mode: str, commit: str, claim: str, replicas_required: int
+) -> None:
+    own = profile(synchronous_mode=mode, synchronous_commit=commit)
+    assert [each.kind for each in own.claims if each.promise == "durability"] == [claim]
+    assert own.replication is not None
+    assert (own.replication.synchronous, own.replication.replicas_required) == (mode != "off", replicas_required)
+
+
+def test_the_bound_follows_the_timeouts() -> None:
+    claims = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).claims
+    assert [each.bound_s for each in claims if each.promise == "convergence"] == [81]
+
+
+def test_a_promotion_is_one_leadership() -> None:
+    """The log has Patroni's "updated leader lock during promote"."""
+    assert "during promote" in Path(__file__).with_name("catalog_logs").joinpath("patroni.log").read_text()
+    assert [state for state in story("patroni") if state.startswith("LEADING")] == ["LEADING n2 8"]
+
+
+def test_the_logs_of_a_first_boot_or_an_incident_are_read_by_the_lines_of_patroni() -> None:
+    assert "with the lock" in str(registry.log_format("patroni").sources["leads"])  # type: ignore[attr-defined]
