@@ -87,7 +87,7 @@ def file_of(name: str) -> Path | None:
 
 def is_lease(name: str) -> bool:
     """Whether this is the path of a TOML system whose candidates compete for a lease.  Nothing is validated."""
-    return _has_key(name, "store")
+    return _has_key(name, "store") and not _has_key(name, "compose")
 
 
 def is_compose(name: str) -> bool:

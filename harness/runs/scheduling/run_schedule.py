@@ -377,9 +377,8 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
 def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistake]:
     """A mistake for each target or shape that needs a role which no host of the plan has."""
     roles = roles_of(plan, system)
-    return schedule.missing_roles(
-        len(roles.servers) - len(roles.candidates), len(roles.candidates), len(roles.deciders)
-    )
+    deciders = len(roles.deciders or (roles.services if system.profile().provisional else ()))  # a first boot knows
+    return schedule.missing_roles(len(roles.servers) - len(roles.candidates), len(roles.candidates), deciders)
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:

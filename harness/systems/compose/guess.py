@@ -44,6 +44,12 @@ def members(services: Collection[Service]) -> list[str]:
     return []
 
 
+def running(services: Collection[Service], programs: Collection[str]) -> list[str]:
+    """The services whose command begins with one of these programs."""
+    first = {one.name: "".join(_words(one)[:1]).rpartition("/")[2] for one in services}
+    return in_order(name for name in first.keys() - jobs(services) if first[name] in programs)
+
+
 def _twins(services: Collection[Service], known: Collection[Service]) -> list[str]:
     """The services that differ from a member only in names and numbers, unless their own name suggests a client."""
 

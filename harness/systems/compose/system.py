@@ -42,7 +42,7 @@ from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.knowledge import Login
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
 from onethrone.harness.systems.compose.recognition import decided_by
-from onethrone.harness.systems.containers import Container
+from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import (
     ClientSpec,
     Ensemble,
@@ -136,7 +136,7 @@ def members_of(file: SystemFile, project: Project) -> list[str]:
     """The members that the file names, or else the likely ones.  Raises UsageError if there are too few services."""
     every = project.services.values()
     servers = guess.in_order(project.services.keys() - guess.jobs(every))
-    members = list(file.members) or guess.members(every) or servers
+    members = list(file.members) or _database(file, every) or guess.members(every) or servers
     if len(members) < _members_min(file):
         raise UsageError(
             f"an election needs at least {guess.MEMBERS_MIN} members, and there {'is' if len(members) == 1 else 'are'} "
@@ -145,6 +145,14 @@ def members_of(file: SystemFile, project: Project) -> list[str]:
             remedy="Give the Compose file of a whole cluster.",
         )
     return members
+
+
+def _database(file: SystemFile, every: Collection[Service]) -> list[str]:
+    """A first boot prefers a database to its store.  So does the guess, if a program has the database's name."""
+    known = formats() if needs_first_boot(file) and not file.members else []
+    names = [each.name for each in known if decided_by(each) and each.name not in decided_by(each)]
+    servers = guess.running(every, [name for name in names if file.system in ("", name)])
+    return servers if len(servers) >= guess.REPLICATED_MIN else []
 
 
 def needs_first_boot(file: SystemFile) -> bool:

@@ -163,6 +163,10 @@ def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
     if isinstance(document.get("members"), dict):
         problems.append(Problem("", "members", "the commands that change the members belong in the table [membership]"))
         document = {key: value for key, value in document.items() if key != "members"}
+    if "compose" in document and "store" in document:
+        message = "Compose services cannot be candidates for a lease; for a primary, remove store and [probe]"
+        problems.append(Problem("", "store", f"{message} (docs/postgresql.md)"))
+        document = {key: value for key, value in document.items() if key not in ("store", "probe")}
     for name in ("patterns", "poll", "stored", "imports"):
         if isinstance(table := document.get(name), dict):
             if isinstance(symptoms := table.get("symptoms"), dict):

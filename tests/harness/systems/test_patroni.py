@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
 from tests.harness.systems.test_catalog import story
+from tests.support.paths import ROOT
 
 
 def profile(**settings: Any) -> Profile:
@@ -50,3 +52,21 @@ def test_a_promotion_is_one_leadership() -> None:
 
 def test_the_logs_of_a_first_boot_or_an_incident_are_read_by_the_lines_of_patroni() -> None:
     assert "with the lock" in str(registry.log_format("patroni").sources["leads"])  # type: ignore[attr-defined]
+
+
+@pytest.fixture
+def example(monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("PATRONI_IMAGE", "patroni")
+    monkeypatch.setenv("DB_PASSWORD", "Zq8vX2mK7pLw4")
+    return ROOT / "examples/compose/patroni/compose.yaml"
+
+
+def test_the_database_is_the_likely_subject_before_a_first_boot(example: Path) -> None:
+    services = registry.create(str(example), None, Ensemble({})).profile().services
+    assert [service.startup.name for service in services] == ["etcd", "haproxy"]
+
+
+def test_compose_services_are_refused_as_candidates(example: Path, tmp_path: Path) -> None:
+    (tmp_path / "probe.toml").write_text(f'compose = "{example}"\nstore = "none"\n[probe]\ncommand = "true"')
+    with pytest.raises(UsageError, match="cannot be candidates"):
+        registry.load(str(tmp_path / "probe.toml"))
