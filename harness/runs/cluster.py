@@ -117,7 +117,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         ports = () if plan.attach.enabled else system_of(plan).profile().ports  # of servers that run, they are in use
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
-        static = {} if plan.attach.enabled else addresses_by_host(system_of(plan), hosts.names, services)
+        static = addresses_by_host(system_of(plan), hosts.names, services) if registry.is_lab(spec) else {}
         static_addresses.assign(remotes, static)
         power_command = (
             PowerCommand(tuple(shlex.split(plan.hosts.power_command)))
