@@ -264,6 +264,8 @@ def _recognized(
         names = [log.name for log in (*tier.voters, *tier.observers)]
         servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
         return document.recognized(tier, logs, document.inspected(tier, servers, project.services.values()))
+    if recognition.is_sharded(tier.format):
+        return _one_shard(lab, tier, logs, file, described)
     answers = lab.ask(described, tier.members, tier.deciders)
     observers = [log for log in tier.voters if not answers[log.name].votes]
     voters = [log for log in tier.voters if log not in observers]
@@ -272,6 +274,29 @@ def _recognized(
     elif observers:
         answers[observers[0].name] = Answer(no_bounds=f"{observers[0].name} has no vote, so it cannot be a member")
     return document.recognized(tier, logs, in_force.combined(described, answers, lab.aliases(project)))
+
+
+def _one_shard(
+    lab: _Lab, tier: Tier, logs: Mapping[str, ServiceLog], file: SystemFile, described: SystemFile
+) -> Recognized:
+    """The shard that the file names, or else the largest.  The servers of the others decide.  Raises UsageError."""
+    answers = lab.ask(described, [name for name, log in logs.items() if log.format is tier.format])
+    if why := next(filter(None, (one.no_bounds for one in answers.values())), ""):
+        raise UsageError(f"the logs show {tier}, but not its shards: {why}", where=file.compose)
+    shards = in_force.shards({name: one for name, one in answers.items() if one.shard})
+    fitting = [shard for shard in shards if len(shard) >= tier.members_min and {*file.members} in (set(), {*shard})]
+    if not fitting:
+        raise UsageError(
+            f"a run tests one shard with its replicas, and the shards are {'; '.join(map(join_names, shards))}",
+            where=file.compose,
+            remedy="List one of them as `members`." if file.members else "Add a replica to one of them.",
+        )
+    own, others = fitting[0], [name for shard in shards if shard is not fitting[0] for name in shard]
+    answers = {name: answers[name] for name in own} | {
+        name: Answer(client_port=answers[name].client_port, decides=True) for name in others
+    }
+    shard = Tier(tier.format, [logs[name] for name in file.members or own])
+    return document.recognized(shard, logs, in_force.combined(described, answers))
 
 
 def _own_settings(lab: _Lab, file: SystemFile, project: Project, path: Path) -> AssumedTable:
@@ -354,6 +379,7 @@ class _Lab:
 
         def on_host(name: str) -> in_force.Run:
             env = {"ONETHRONE_RUN": run, "ONETHRONE_ROLE": "member" if name in members else "service"}
+            env |= {"ONETHRONE_SERVICE": name, "ONETHRONE_MEMBERS": " ".join(members)}
             return partial(attach.run_script, self.cluster, self.hosts[name], os.path.dirname(run), env)
 
         hosts = {name: on_host(name) for name in (*members, *(others if described.in_force.services else ()))}

@@ -383,6 +383,37 @@ def bitnami(name: str) -> Image:
     return image.derive(image.name, Entrypoint=[], Cmd=["/run.sh"], User="1001", WorkingDir="/", Volumes={})
 
 
+_RABBITMQ_ENTRYPOINT = """#!/bin/sh
+if [ "$(id -u)" = 0 ]; then
+    chown -R rabbitmq /var/lib/rabbitmq
+    exec gosu rabbitmq "$0" "$@"
+fi
+exec "$@"
+"""
+
+
+@functools.cache
+def rabbitmq() -> Image:
+    """Debian's RabbitMQ, laid out as in the official image: it logs to its output, and runs as rabbitmq (999)."""
+    image = with_programs("rabbitmq", _which("erl"), _which("escript"), "/usr/lib/erlang", "/usr/lib/rabbitmq")
+    return image.derive(
+        "rabbitmq",
+        {
+            "/etc/passwd": _PASSWD + "rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh\n",
+            "/etc/group": _GROUP + "rabbitmq:x:999:\n",
+            **dict.fromkeys(("/var/lib/", "/var/lib/rabbitmq/", "/etc/rabbitmq/"), ""),
+            "/usr/local/bin/docker-entrypoint.sh": _RABBITMQ_ENTRYPOINT,
+        },
+        Entrypoint=["docker-entrypoint.sh"],
+        Cmd=["rabbitmq-server"],
+        Env=[
+            *(f"PATH=/usr/lib/rabbitmq/bin:{_PATH}", "HOME=/var/lib/rabbitmq", "LANG=C.UTF-8"),
+            *("RABBITMQ_LOGS=-", "RABBITMQ_LOG_BASE=/var/lib/rabbitmq/log"),
+        ],
+        Volumes={"/var/lib/rabbitmq": {}},
+    )
+
+
 # ---- the registry ----------------------------------------------------------------------------------------------------
 
 

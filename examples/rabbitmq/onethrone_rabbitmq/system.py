@@ -97,7 +97,7 @@ class RabbitMQ:
     def profile(self) -> Profile:
         tick_s = self._settings.net_ticktime_s
         return Profile(
-            "rabbitmq",
+            "rabbitmq-queues",
             (
                 PromiseClaim("convergence", "within", 2 * tick_s + 10, "2 * net_ticktime + 10 s"),
                 PromiseClaim(

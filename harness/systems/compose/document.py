@@ -102,7 +102,7 @@ def checked_tier(
         if is_bare
         else "In this file,"
     )
-    failures = [f"{name} exited: {exit_reason(logs[name].lines) or _sample(logs[name])}" for name in exited]
+    failures = [f"{name} exited: {exit_reason(logs[name].lines) or _last(logs[name])}" for name in exited]
     if tier and not tier.format.standing_leader:
         hint = f'{describe} list them as `members`, and add system = "{tier.format.name}"'
         raise UsageError(
@@ -144,7 +144,7 @@ def checked_tier(
             where=_shown(path),
             remedy=f"{describe} list the `members`: all services that vote, and no others.",
         )
-    if len(tier.leaders) > 1 and not file.members:
+    if len(tier.leaders) > 1 and not (file.members or recognition.is_sharded(tier.format)):
         raise UsageError(
             f"{join_names(tier.leaders)} all lead, so they may be several clusters of {tier.format.title}",
             where=_shown(path),
@@ -222,6 +222,10 @@ def _events(tier: Tier) -> tuple[str, ...]:
 
 def _sample(log: ServiceLog) -> str:
     return printable(sample_line(log.lines)) or "nothing"
+
+
+def _last(log: ServiceLog) -> str:
+    return printable(next(filter(str.strip, reversed(log.lines)), "nothing"))
 
 
 def _shown(path: Path) -> str:

@@ -12,6 +12,7 @@ The rules:
 3.  Two leaders in one tier may be two clusters whose logs give no id.  We ask then, too.
 4.  A *database* is a tier whose format names those that decide its failover (`decided_by`): a store, or Sentinels.  It
     is the subject, and they are its *deciders*.  A service that runs both is a member, and decides too.
+5.  Of a database with shards, one shard is the subject, and the others decide.  Only its servers can tell them apart.
 """
 
 from __future__ import annotations
@@ -35,6 +36,11 @@ LINES_MAX = 20_000
 def decided_by(log_format: LogFormat) -> Sequence[str]:
     """The formats of the servers that may decide its failover.  Empty if its own servers vote."""
     return getattr(log_format, "decided_by", ())
+
+
+def is_sharded(log_format: LogFormat) -> bool:
+    """Whether a cluster has several primaries (rule 5)."""
+    return getattr(log_format, "is_sharded", False)
 
 
 def decides(log_format: LogFormat, database: LogFormat) -> bool:
@@ -154,7 +160,8 @@ class Tier:
     @property
     def is_settled(self) -> bool:
         """Whether it has elected, as far as it ever does without a fault."""
-        has_elected = len(self.leaders) == 1 and all(log.role in ("LEADING", "FOLLOWING") for log in self.voters)
+        is_led = 0 < len(self.leaders) < len(self.voters) if is_sharded(self.format) else len(self.leaders) == 1
+        has_elected = is_led and all(log.role in ("LEADING", "FOLLOWING") for log in self.voters)
         return has_elected if self.format.standing_leader else all(log.role for log in self.voters)
 
     def __str__(self) -> str:

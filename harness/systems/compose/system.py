@@ -205,11 +205,14 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
         base["claims"] = {name: claim for name, claim in base["claims"].items() if "clients" not in needs[name]}
     if "poll" not in base and "leads" not in base.get("patterns", {}):
         base.pop("log_format", None)  # the reader of `import` understands more layouts of the log
+    own_deciders = base.get("replication", {}).pop("deciders", ())  # the Compose file has its own, in their place
+    ports = file.assumed.client_ports
+    endpoints = ",".join(f"{name}:{ports[name]}" if name in ports else name for name in file.assumed.deciders)
+    values = dict.fromkeys(own_deciders, shlex.quote(endpoints))
     commands = [(base.get(name, {}), "command") for name in ("poll", "clients")]
     for table, key in (*commands, *((base, key) for key in SERVER_COMMANDS if key != "start")):
         if table.get(key):
-            table[key] = _ON_HOST + shlex.quote(f"cd .. && {table[key]}")
-    base.get("replication", {}).pop("deciders", None)  # the Compose file has its own
+            table[key] = _ON_HOST + shlex.quote(f"cd .. && {placeholders.fill(table[key], values)}")
     tables = {
         "programs": programs.used_by(base.get("programs", {}), base.get("start", ""), []),
         "claims": base["claims"],

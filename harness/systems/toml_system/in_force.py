@@ -39,6 +39,7 @@ from onethrone.harness.systems.toml_system import programs
 from onethrone.harness.systems.toml_system.commands_on_host import LIBRARY
 from onethrone.harness.systems.toml_system.placeholders import Value
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
+from onethrone.nemesis.formatting import join_names
 
 HELPER: dict[str, Callable[[], bytes]] = {
     f"{LIBRARY}/onethrone/on_host.py": (resources.files("onethrone") / "on_host.py").read_bytes
@@ -63,6 +64,7 @@ class Answer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     has_data: bool = True
     decides: bool = False
     deciders: _Sentences = ()
+    shard: _Sentence = ""
     unformed: bool = False
     no_bounds: _Sentence = ""
     no_clients: _Sentence = ""
@@ -130,6 +132,12 @@ def combined(
     )
 
 
+def shards(answers: Mapping[str, Answer]) -> list[list[str]]:
+    """The hosts of each shard, the largest first.  A database without shards is one."""
+    names = dict.fromkeys(one.shard for one in answers.values())
+    return sorted(([host for host in answers if answers[host].shard == name] for name in names), key=len, reverse=True)
+
+
 def _settings(file: SystemFile, answers: Mapping[str, Answer]) -> dict[str, Value]:
     """Rules 1 and 2.  Raises UsageError."""
     settings: dict[str, Value] = {}
@@ -168,6 +176,8 @@ def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> Assum
     answers = ask(file, hosts)
     assumed = combined(file, answers, {host: one.names for host, one in answers.items()})
     problems = [f"{host} has no vote, so leave it out" for host, one in answers.items() if not one.votes]
+    if len(groups := shards(answers)) > 1:
+        problems.append(f"these servers are of {len(groups)} shards, so list only one, such as {join_names(groups[0])}")
     problems += ["its servers are no cluster yet"] if assumed.unformed else []
     if problem := next(filter(None, [assumed.no_bounds, *problems]), ""):
         remedy = (

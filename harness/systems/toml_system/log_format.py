@@ -133,7 +133,7 @@ class FileLogFormat:
         """The formats that extend this one.  A line that they recognize is theirs."""
         self.name, self.title, self.run_as = file.name, file.title or file.name, run_as
         self.standing_leader, self.has_quorum = file.imports.standing_leader, file.imports.quorum
-        self.decided_by = file.imports.decided_by
+        self.decided_by, self.is_sharded = file.imports.decided_by, file.imports.sharded
         self.words = Vocabulary(
             file.epoch_word, file.leader_word, file.follower_word, f"looking for a {file.leader_word}"
         )

@@ -45,7 +45,7 @@ from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFil
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
-_NOT_ADDED = ("recognize", "decided_by", "standing_leader", "quorum", "voter", "restarts_itself")
+_NOT_ADDED = ("recognize", "decided_by", "standing_leader", "quorum", "sharded", "voter", "restarts_itself")
 """The keys of `[imports]` that replace those of a `log_format`.  Products with the same library differ in them."""
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]

@@ -128,6 +128,8 @@ class ImportsTable(PatternsTable, frozen=True):
     """Whether one process may log several starts."""
     standing_leader: bool = True
     """False if the servers elect a leader only for one job, such as the failover of a primary that they watch."""
+    sharded: bool = False
+    """Whether a cluster has several shards, each with a primary of its own."""
     decided_by: Texts = ()
     """The log formats of the servers that may decide its failover (`harness.systems.compose.recognition`)."""
 

@@ -20,7 +20,7 @@ SCHEDULE = {
     "faults": [{"id": "f1", "kind": "pause", "at_s": 1.0, "for_s": 11.0, "targets": "leader"}],
 }
 PLAN = f"""
-[system.rabbitmq]
+[system.rabbitmq-queues]
 queues = {QUEUES}
 [hosts]
 make = "lab:3"
