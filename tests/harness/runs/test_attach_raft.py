@@ -1,7 +1,8 @@
-"""Runs that attach to real etcd, NATS and ovsdb clusters, which their owners have started in their own ways."""
+"""Runs that attach to real clusters, which their owners have started in their own ways."""
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -12,6 +13,8 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.runs.programs import environment_with
+from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.nats import release
 from onethrone.harness.systems.nats.system import host_modules
 from tests.harness.runs.attached_zookeeper import HOSTS, plan, run, verdict
@@ -47,9 +50,9 @@ def start(lab: Lab, host: str, command: str, files: Mapping[str, bytes]) -> None
         remote.run(["sh", f"{HOME}/start"])
 
 
-def judged(lab: Lab, folder: Path, system: str) -> dict[str, Any]:
+def judged(lab: Lab, folder: Path, system: str, first: str = "kill") -> dict[str, Any]:
     """Kill the leader, and then isolate the next one."""
-    (folder / "schedule.json").write_text(SCHEDULE)
+    (folder / "schedule.json").write_text(SCHEDULE.replace("kill", first))
     options = ("--json", "--schedule", str(folder / "schedule.json"))
     return verdict(run(plan(lab.ssh_config, folder, ATTACH, system), *options))
 
@@ -142,3 +145,59 @@ def test_ovsdb_of_the_catalog_is_attached_by_its_settings_although_its_log_names
     states = [op.value for op in read(Path(result["run"])) if op.f == "state"]
     assert len({state["epoch"] for state in states if state["established"]}) >= 2
     assert {state["sid"] for state in states if state["role"] == "FOLLOWING" and state["leader"]} == {1, 2, 3}
+
+
+def installed(lab: Lab, program: Program) -> str:
+    """Put a program on all hosts.  Returns the prefix of a command that finds it."""
+    for host in HOSTS:
+        with (
+            Remote(host, lab.ssh_config) as remote,
+            environment_with(remote, "", [program], "/var/lib/theirs") as paths,
+        ):
+            prefix = f"env PATH={paths['PATH']}"
+    return prefix
+
+
+def bound_s(result: dict[str, Any]) -> float:
+    return float(next(iter(read(Path(result["run"])))).value["bounds"]["convergence_s"])
+
+
+@pytest.mark.attach
+@pytest.mark.pypi
+def test_mongodb_is_attached_with_its_own_timeout_port_and_key(lab: Lab, tmp_path: Path) -> None:
+    env = installed(lab, Program("mongod", conda="mongodb", version="5.3.2"))
+    config = (
+        b"net: {port: 27555, bindIpAll: true}\nreplication: {replSetName: own}\nsecurity: {keyFile: /run/theirs/key}"
+    )
+    script = f"mkdir -p db; chmod 400 key; exec {env} mongod --config conf --dbpath db".encode()
+    for host in HOSTS:
+        start(lab, host, "sh server", {"conf": config, "key": b"Zq8vX2mK7pLw4", "server": script})
+    members = [{"_id": n, "host": f"{address}:27555"} for n, address in enumerate(ADDRESSES.values())]
+    initiate = json.dumps({"_id": "own", "members": members, "settings": {"electionTimeoutMillis": 3000}})
+    ask = f"{env} mongo --quiet --port 27555 --eval {shlex.quote(f'rs.initiate({initiate}); db.isMaster().primary')}"
+    wait_for(lambda: on_host(lab, "n1", f"{ask} || true").strip().endswith(":27555"), "there is a primary", 90)
+    assert bound_s(judged(lab, tmp_path, "mongodb")) == 26
+
+
+@pytest.mark.attach
+@pytest.mark.pypi
+def test_vault_is_attached_with_its_own_timeout(lab: Lab, tmp_path: Path) -> None:
+    vault = installed(lab, Program("vault", conda="vault", version="2.0.1")) + " VAULT_ADDR=http://127.0.0.1:9200 vault"
+    for host, address in ADDRESSES.items():
+        join = [{"leader_api_addr": f"http://{ADDRESSES['n1']}:9200"}]
+        config = {
+            "storage": {"raft": {"path": HOME, "node_id": host, "performance_multiplier": 2, "retry_join": join}},
+            "listener": {"tcp": {"address": "0.0.0.0:9200", "tls_disable": True}},
+            "api_addr": f"http://{address}:9200",
+            "cluster_addr": f"http://{address}:9201",
+            "disable_mlock": True,
+        }
+        start(lab, host, f"{vault} server -config conf.json", {"conf.json": json.dumps(config).encode()})
+    wait_for(lambda: "Sealed" in on_host(lab, "n1", f"{vault} status || true"), "it listens", 60)
+    keys = json.loads(on_host(lab, "n1", f"{vault} operator init -key-shares=1 -key-threshold=1 -format=json"))
+    unseal = f"{vault} operator unseal {keys['unseal_keys_hex'][0]} >/dev/null"
+    unseal += f"; {vault} status >/dev/null && echo open || true"
+    wait_for(lambda: all("open" in on_host(lab, host, unseal) for host in HOSTS), "all are unsealed", 120)
+    peers = f"VAULT_TOKEN={keys['root_token']} {vault} operator raft list-peers || true"
+    wait_for(lambda: on_host(lab, "n1", peers).count("true") == 3, "all vote", 120)
+    assert bound_s(judged(lab, tmp_path, "vault", first="pause")) == 40

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import platform
 import re
 import shutil
 import tomllib
@@ -17,10 +16,8 @@ import pytest
 from onethrone import Cluster
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.systems.packages import conda
-from onethrone.harness.systems.packages.program_cache import Platform
-from tests.support import images
-from tests.support.images import Image, Registry
+from tests.support import conda_images, images
+from tests.support.images import Registry
 from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT
 
@@ -230,19 +227,11 @@ def test_nats_is_recognized_and_valid(served: Registry) -> None:
     assert acknowledged() > 0
 
 
-def from_conda(package: str, version: str, program: str) -> Image:
-    """An image with one program of a package, and the libraries that it loads."""
-    here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
-    with conda.fetched(package, version, here) as tree:
-        path = tree.path / "bin" / program
-        return images.with_programs(program, path).derive(program, Entrypoint=[str(path)])
-
-
 @pytest.mark.compose
 @pytest.mark.pypi
 def test_consul_gets_the_poll_and_the_clients_of_the_catalog(served: Registry) -> None:
-    image = served.push(from_conda("consul", "1.7.3", "consul"), "mesh")
-    agent = ["agent", "-data-dir=/data", "-client=0.0.0.0", "-hcl=disable_update_check=true", "-retry-join=mesh1"]
+    image = served.push(conda_images.consul(), "mesh")
+    agent = ["agent", "-client=0.0.0.0", "-hcl=disable_update_check=true", "-retry-join=mesh1"]
     server = [*agent, "-retry-interval=1s", "-server", "-bootstrap-expect=3", "-hcl=performance{raft_multiplier=2}"]
     write({f"mesh{n}": {"image": image, "command": server if n < 4 else agent} for n in (1, 2, 3, 4)})
     assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
@@ -254,8 +243,8 @@ def test_consul_gets_the_poll_and_the_clients_of_the_catalog(served: Registry) -
 @pytest.mark.compose
 @pytest.mark.pypi
 def test_mongodb_is_initiated_by_the_system_file(served: Registry) -> None:
-    image = served.push(from_conda("mongodb", "8.0.23", "mongod").derive("docs", {"/db/": ""}), "docs")
-    write({f"doc{n}": {"image": image, "command": "--replSet rs --dbpath /db --bind_ip_all"} for n in (1, 2, 3)})
+    image = served.push(conda_images.mongo(), "docs")
+    write({f"doc{n}": {"image": image, "command": "--replSet rs"} for n in (1, 2, 3)})
     shutil.copy(ROOT / "harness/systems/catalog/mongodb/mongodb_client.py", "initiate.py")
     Path("docs.toml").write_text("""
 compose = "compose.yaml"
