@@ -288,7 +288,7 @@ class Commands:
                 contextlib.suppress(OSError),
                 self.spawn(self.shell(self.config["poll"]), start_new_session=True, **pipes) as driver,
             ):
-                while (last := _next_line(driver)) and last.count("\n") == 1 and driver.poll() is None:
+                while (last := _next_line(driver)) and driver.poll() is None:
                     yield last
                 os.killpg(driver.pid, signal.SIGKILL)
             yield last
@@ -324,7 +324,10 @@ def _next_line(driver: subprocess.Popen[bytes]) -> str | None:
     assert driver.stdin is not None
     assert driver.stdout is not None
     deadline, text = time.monotonic() + POLL_DEADLINE_S, b""
-    with contextlib.suppress(OSError):  # it has ended, and its output says why
+    if select.select([driver.stdout], [], [], 0)[0]:  # a late answer, or the last words of a driver that has ended
+        unasked = driver.stdout.read(OUTPUT_MAX)
+        text = b"" if driver.poll() is None else unasked
+    with contextlib.suppress(OSError):  # its output says why it has ended
         driver.stdin.write(b"\n")
     while not text.endswith(b"\n"):
         is_readable = select.select([driver.stdout], [], [], max(0.0, deadline - time.monotonic()))[0]

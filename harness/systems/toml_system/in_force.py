@@ -28,7 +28,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.toml import Document

@@ -17,6 +17,7 @@ from pymongo.errors import PyMongoError
 
 from onethrone import on_host
 
+START_S = 30
 REFUSED = 3
 REFUSALS = ("ConfigurationInProgress", "NewReplicaSetConfigurationIncompatible", "NodeNotFound")
 """The errors of `replSetReconfig` that come before it stores the new configuration."""
@@ -44,11 +45,13 @@ def login(process: on_host.Process) -> dict[str, str]:
 @cache
 def mongod() -> on_host.Process:
     """This host's member, once it listens.  An image may first run a mongod of no replica set, to create users."""
-    while True:
+    deadline = time.monotonic() + START_S
+    while time.monotonic() < deadline:
         for process in on_host.find_all("mongod"):
             if process.ports and option(process, "replSet", "replSet(?:Name)?"):
                 return process
         time.sleep(0.1)
+    sys.exit("no mongod of a replica set listens on this host")
 
 
 def connect(member: str = "", **options: Any) -> MongoClient:
