@@ -28,7 +28,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.toml import Document
@@ -184,4 +184,6 @@ def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> Assum
             "Or copy the system file (`onethrone system init --from NAME`), remove [in_force], and fill in [settings]."
         )
         raise UsageError(problem, where=WHERE, remedy=f"Correct that. {remedy}")
-    return assumed
+    values = [f"{key} = {value}" for key, value in assumed.settings.items()]
+    notes = (f"the servers have {join_names(values)}",) if values else ()
+    return msgspec.structs.replace(assumed, notes=(*notes, *assumed.notes))
