@@ -20,7 +20,7 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -32,6 +32,8 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import format_duration, seconds
 from onethrone.checker.schema import Bound, Count, Replication
+
+OWN_LOSS: Final = " (a primary restarted without its data; check its persistence)"
 
 
 class Window(NamedTuple):
@@ -92,6 +94,22 @@ def windows(table: Table, lost: Collection[int]) -> list[Window]:
     return found
 
 
+def next_kept(table: Table, window: Window, lost: Collection[int]) -> Op | None:
+    """Returns the first write that lasted, of those that were sent after a window began.  Its server lacked them."""
+    known, first = values.of(table), window.acknowledgements[0]
+    later = (ok for value, ok in known.acknowledged.items() if known.tried[value].index > first.index)
+    return next((ok for ok in later if ok.server and ok.value not in lost), None)
+
+
+def is_own_loss(table: Table, window: Window, lost: Collection[int]) -> bool:
+    """Whether a primary itself came back without these writes.  No setting of replication would have kept them."""
+    last = next((ok for ok in reversed(window.acknowledgements) if ok.server), None)
+    kept = next_kept(table, window, lost)
+    if last is None or kept is None or kept.server != last.server or kept.time < last.time:
+        return False
+    return table.when("absent", of=kept.server).may.touches(last.time, kept.time)
+
+
 def has_diverged(table: Table, lost: Collection[int]) -> bool:
     """Whether the last read of some server has one of these writes."""
     lists = (reads[-1].values for reads in values.last_reads(table).values())
@@ -138,6 +156,8 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
     window_s: Bound = 0.0
     diverged: bool = False
     """Whether another server still has some of the lost writes."""
+    own_loss: bool = False
+    """Whether a primary lost some of them in a restart."""
     splits: Count = 0
     two_primaries_s: Bound = 0.0
     not_rejoined: tuple[str, ...] = ()
@@ -149,15 +169,16 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         if (settings := table.run.replication) is None:
             return None
         acknowledged, lost = values.of(table).acknowledged, {one for loss in losses(table) for one in loss.values}
-        lengths_s, is_known = [window.length_s for window in windows(table, lost)], bool(lost) or is_counted(table)
+        spans, is_known = windows(table, lost), bool(lost) or is_counted(table)
         healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
         return cls(
             settings,
             acknowledged=len(acknowledged) if is_known else 0,
             lost=len(lost),
             uncounted=int(bool(acknowledged) and not is_counted(table)),
-            windows=len(lengths_s),
-            window_s=max(lengths_s, default=0.0),
+            windows=len(spans),
+            window_s=max((window.length_s for window in spans), default=0.0),
+            own_loss=any(is_own_loss(table, window, lost) for window in spans),
             diverged=has_diverged(table, lost),
             splits=len(splits(table)),
             two_primaries_s=max((split.length_s for split in splits(table)), default=0.0),
@@ -169,9 +190,10 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             return self
         counts = ("acknowledged", "lost", "uncounted", "windows", "splits")
         fields = {name: getattr(self, name) + getattr(other, name) for name in counts}
-        fields |= {name: max(getattr(self, name), getattr(other, name)) for name in ("window_s", "two_primaries_s")}
+        greatest = ("window_s", "two_primaries_s", "diverged", "own_loss")
+        fields |= {name: max(getattr(self, name), getattr(other, name)) for name in greatest}
         hosts = tuple(sorted({*self.not_rejoined, *other.not_rejoined}))
-        return FailoverCost(self.settings, diverged=self.diverged or other.diverged, not_rejoined=hosts, **fields)
+        return FailoverCost(self.settings, not_rejoined=hosts, **fields)
 
     def describe(self, convicted: Collection[str] = ()) -> str:
         """Returns sentences for a headline, less those that the violations with these codes say already.
@@ -182,7 +204,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         settings, sentences = self.settings, []
         if self.lost and "lost-write" not in convicted:
             loss = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
-            sentences.append(loss + advice(settings.loss_setting))
+            sentences.append(loss + (OWN_LOSS if self.own_loss else advice(settings.loss_setting)))
         if self.uncounted:
             runs = f" in {plural(self.uncounted, 'run')}" if self.acknowledged else ""
             sentences.append(f"Lost writes could not be counted{runs}, since no primary answered the final read")

@@ -188,8 +188,8 @@ def _is_spared(table: Table, phase: str) -> bool:
     if phase != "majority" or table.run.replication is None:
         return False
     ends = [until - 1 for _, until in _after_last_fault(table, phase)]
-    majorities = [(conditions(table, "sure").at(time).expected, time) for time in ends]
-    return any(not one or (one.gray and time in converged(table, "sure", "may")) for one, time in majorities)
+    majorities = [(conditions(table, "may").at(time).expected, time) for time in ends]  # the healing may have begun
+    return any(not one or (one.gray and time in converged(table, "may", "may")) for one, time in majorities)
 
 
 def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:

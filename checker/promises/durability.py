@@ -112,13 +112,16 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> N
     if stated and all(size <= (limit or 0) for size, limit in stated.values()):
         return
     first, last = window.acknowledgements[0], window.acknowledgements[-1]
-    later = (ok for value, ok in known.acknowledged.items() if known.tried[value].index > first.index)
-    kept = next((ok for ok in later if ok.server and ok.value not in lost), None)
+    kept, advice = (
+        failover_cost.next_kept(table, window, lost),
+        failover_cost.advice(table.run.replication.loss_setting),
+    )
+    advice = failover_cost.OWN_LOSS if failover_cost.is_own_loss(table, window, lost) else advice
     limit = "".join(f"; the limit is {name} = {limit:g}" for name, (_, limit) in stated.items())
     message = (
         f"the final read of the {table.run.words.leader} {read.server} (op {read.index}) lacks "
         f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}"
-        f"{failover_cost.advice(table.run.replication.loss_setting)}{limit}"
+        f"{advice}{limit}"
     )
     numbers = {"lost": len(lost), "acknowledged": len(known.acknowledged), "first": first.value, "last": last.value}
     numbers |= {"windows": len(windows), "window_s": window.length_s, "next_kept": kept and kept.value}

@@ -183,6 +183,16 @@ def test_a_replica_may_stream_from_another(source: str, broken: list[str], tmp_p
     assert story.finish().check(tmp_path).broken == broken
 
 
+@pytest.mark.parametrize(("isolated", "valid"), [("n1", True), ("n2", "unknown")])
+def test_majority_recovery_asks_only_for_what_is_due(isolated: str, valid: Any, tmp_path: Path) -> None:
+    """No replica follows.  That is no matter while n1 is cut off, since both are stale."""
+    story = PrimaryStory(3, ineligible=["n3"], **LOCK)
+    story.idles("n2 n3", 57)
+    story.hit(cut(isolated, " ".join({"n1", "n2", "n3", "d1", "d2", "d3"} - {isolated})), 60.1, 60.99)
+    story.promote("n1", 61.1, "n2", "n3")
+    assert story.finish().check(tmp_path).valid == valid
+
+
 def test_a_promotion_that_was_not_due_earns_no_verdict(tmp_path: Path) -> None:
     story = failed_over(settle_s=15)
     story.streams("n1", "n2", 33)

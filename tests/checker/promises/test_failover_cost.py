@@ -137,6 +137,8 @@ def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
     story.writes("n1", 12, 12, 62)
     verdict = story.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
     assert "n1 came back without writes" in str(story_of(story.ops, verdict))
+    assert verdict.failover_cost is not None
+    assert "check its persistence" in verdict.failover_cost.describe()
 
 
 def test_the_costs_of_runs_add_up(tmp_path: Path) -> None:
