@@ -21,6 +21,7 @@ else:
     from client import connect, flat, one_line, patroni
 
 STORES = ("etcd", "etcd3", "consul", "zookeeper", "raft")
+IN_RECOVERY = "SELECT pg_is_in_recovery()"
 PROXY_S = 10.0
 """Maximum seconds to wait for a proxy to notice the primary."""
 
@@ -86,10 +87,11 @@ def query(sql: str, via: str = "") -> Any:
         return cursor.fetchone()[0]
 
 
-def synchronous_commit() -> tuple[dict[str, str], str]:
-    """That setting as our clients get it, or else why they are locked out.  A replica may still be copying its data."""
+def of_clients() -> tuple[dict[str, str], str]:
+    """The settings that a client finds, or else why it is locked out.  A replica may still be copying its data."""
     try:
-        return {"synchronous_commit": query("SHOW synchronous_commit")}, ""
+        via = "" if query(IN_RECOVERY) else proxy()
+        return {"synchronous_commit": query("SHOW synchronous_commit")} | ({"proxy": via} if via else {}), ""
     except (OSError, psycopg2.Error) as error:
         is_locked = re.search("pg_hba|authentication|password|certificate", str(error))
         return {}, f"PostgreSQL does not let Patroni's superuser in ({one_line(error)[-200:]})" if is_locked else ""
@@ -101,7 +103,7 @@ def proxy() -> str:
     while endpoints and time.monotonic() < deadline:
         for via in endpoints:
             with contextlib.suppress(OSError, psycopg2.Error):
-                if time.monotonic() < deadline and not any(query("SELECT pg_is_in_recovery()", via) for _ in range(4)):
+                if time.monotonic() < deadline and not any(query(IN_RECOVERY, via) for _ in range(4)):
                     return via
         time.sleep(1)
     return ""
@@ -109,11 +111,11 @@ def proxy() -> str:
 
 def answer() -> dict[str, Any]:
     local = patroni().values
-    dynamic, (commit, no_clients) = dynamic_configuration(local), synchronous_commit()
-    port, why, via = patroni().port("postgresql", 5432), why_never_promoted(dynamic, local), commit and proxy()
+    dynamic, (in_session, no_clients) = dynamic_configuration(local), of_clients()
+    port, why = patroni().port("postgresql", 5432), why_never_promoted(dynamic, local)
     is_standby = any(dynamic.get(f"standby_cluster.{key}") for key in ("host", "port", "restore_command"))
     return {
-        "settings": settings(dynamic, local) | commit | ({"proxy": via} if via else {}),
+        "settings": settings(dynamic, local) | in_session,
         "ports": [port, patroni().port("restapi", 8008)],
         "client_port": port,
         "eligible": not why,
