@@ -62,8 +62,13 @@ def missing_members(
     file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]
 ) -> list[str]:
     """The services that look like members, and have shown no role.  To leave one out would make the majority wrong."""
-    peers = [] if file.members else recognition.silent_peers(tier.members, logs, services)
-    return [name for name in peers if name not in tier.deciders]
+    if file.members:
+        return []
+    peers = recognition.silent_peers(tier.members, logs, services)
+    if (stores := recognition.decided_by(tier.format)) and tier.format.name not in stores:  # replicas name no peer
+        twins = guess.started_alike(services, tier.members)
+        peers += [name for name, log in logs.items() if not log.role and (log.format is tier.format or name in twins)]
+    return [name for name in dict.fromkeys(peers) if name not in tier.deciders]
 
 
 def late_databases(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog]) -> list[str]:

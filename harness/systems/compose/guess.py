@@ -50,6 +50,12 @@ def running(services: Collection[Service], programs: Collection[str]) -> list[st
     return in_order(name for name in first.keys() - jobs(services) if first[name] in programs)
 
 
+def started_alike(services: Collection[Service], known: Collection[str]) -> list[str]:
+    """The services with the image, the command and the names of the variables of one of these."""
+    shapes = {one.name: (_repository(one), *_words(one), *sorted(one.container.environment)) for one in services}
+    return [name for name, shape in shapes.items() if shape in map(shapes.get, known) and not _CLIENT.search(name)]
+
+
 def _twins(services: Collection[Service], known: Collection[Service]) -> list[str]:
     """The services that differ from a member only in names and numbers, unless their own name suggests a client."""
 

@@ -79,7 +79,8 @@ class Children:
         if not any(held.values()):
             return
         listening, accepted = sockets.serving()
-        for process, inodes in held.items():
+        for process, before in held.items():
+            inodes = sockets.held_by(process.pid) if before & listening else before  # a fork loses it at its exec
             if inodes & (listening | accepted) and len(self._watched) < CHILDREN_MAX:
                 pidfd, program = _open_pidfd(process.pid), os.path.basename(linux.program(process.pid) or "")
                 self._watched[process] = _Child(program, bool(inodes & listening), pidfd)

@@ -42,7 +42,7 @@ def cost_of(schedule: str, system: str = "compose.yaml") -> FailoverCost:
 
 def servers(store: dict[str, Any], count: int = 2, **dcs: Any) -> dict[str, dict[str, Any]]:
     """Patroni's configuration for each member."""
-    return {f"pg{n}": patroni.configuration(f"pg{n}", store, SECRET, **dcs) for n in range(1, count + 1)}
+    return {f"pg{n}": patroni.configuration(f"pg{n}", store, "${DB_PASSWORD}", **dcs) for n in range(1, count + 1)}
 
 
 def write_inline(configurations: dict[str, dict[str, Any]], others: dict[str, Any]) -> None:
@@ -93,10 +93,10 @@ def test_spilo_with_zookeeper_on_other_ports_claims_no_loss_in_strict_mode() -> 
     dcs = patroni.TIMEOUTS | {"synchronous_mode": True, "synchronous_mode_strict": True}
     variables = {"ZOOKEEPER_HOSTS": "'keeper:2181'", "PGPASSWORD_SUPERUSER": "${DB_PASSWORD}", "PGPORT": "5544"}
     variables |= {"APIPORT": "8118", "SPILO_CONFIGURATION": json.dumps({"bootstrap": {"dcs": dcs}})}
-    server = {"image": str(patroni.spilo().archive()), "environment": variables}
+    server = {"image": str(patroni.spilo().archive()), "environment": variables, "restart": "always"}
     write({"keeper": {"image": str(images.zookeeper().archive())}, "one": server, "two": server, "three": server})
     assert cost_of(ISOLATE_PRIMARY).lost == 0
-    assert run_op()["replication"]["deciders"] == ["keeper"]
+    assert (members(), run_op()["replication"]["deciders"]) == (["one", "three", "two"], ["keeper"])
     assert "durability" not in run_op()["unjudged"]
 
 

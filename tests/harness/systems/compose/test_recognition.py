@@ -157,6 +157,23 @@ def test_a_store_does_not_stand_in_for_its_database(others: dict[str, str], prob
         subject(logs_of(**STORE, **others))
 
 
+@pytest.mark.parametrize(
+    ("log", "command", "is_missing"),
+    [
+        ("2031-03-04 10:00:00,100 ERROR: Error communicating with DCS", "sh", True),
+        ("", "/launch.sh", True),
+        ("", "haproxy", False),
+    ],
+)
+def test_a_replica_without_a_role_is_not_left_out(log: str, command: str, is_missing: bool) -> None:
+    logs = logs_of(**STORE, p1=patroni("p1"), p2=patroni("p2"), late=log)
+    services = [service(name, command=command if name == "late" else "/launch.sh") for name in ("p1", "p2", "late")]
+    services += [service(name, "etcd") for name in STORE]
+    tier = document.chosen_tier(FILE, logs, services)
+    assert tier is not None
+    assert document.missing_members(FILE, tier, logs, services) == ["late"] * is_missing
+
+
 def test_a_store_waits_for_what_may_be_its_database() -> None:
     logs = logs_of(**STORE, p1="initdb", p2="", proxy="")
     services = [service(name, name) for name in logs]
