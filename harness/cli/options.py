@@ -145,7 +145,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
 
     name = "duration"
 
-    def __init__(self, least_s: float = 0.0, most_s: float = 30 * 86_400.0) -> None:
+    def __init__(self, least_s: float = 0.001, most_s: float = 30 * 86_400.0) -> None:
         self._least_s = least_s
         self._most_s = most_s
 
@@ -153,7 +153,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
         if isinstance(value, float):
             return value
         option = max(param.opts, key=len) if param is not None else "a length of time"
-        seconds = duration_s(str(value), option)
+        seconds = 0.0 if self._least_s == 0 and value in ("0", "0s") else duration_s(str(value), option)
         if not self._least_s <= seconds <= self._most_s:
             self.fail(f"from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
         return seconds

@@ -101,8 +101,9 @@ def problems(plan: Plan) -> list[Problem]:
 def _limit_problems(plan: Plan) -> Iterator[Problem]:
     """A limit that nothing judges must not look as if it had held."""
     for name in (name for name in LIMITS if getattr(plan.bounds, name) is not None):
-        if fewest_members(plan) != MIN_REPLICATED:
-            yield Problem("bounds", name, "is a limit for a primary with Sentinels or a store; leave it out")
+        with contextlib.suppress(UsageError):  # reported as a problem of the system
+            if not ((profile := system_of(plan).profile()).replication or profile.provisional):
+                yield Problem("bounds", name, "is a limit for a primary with Sentinels or a store; leave it out")
 
 
 def fewest_members(plan: Plan) -> int:
