@@ -47,6 +47,19 @@ def of_a_leader(table: Table, majority: Majority, since: int, until: int) -> Ite
                 proof = f"a write through {ok.server} succeeded (op {ok.index})"
                 yield Doubt(_reason(table, ok.server, proof, until), ("wait",), invoke.time, ok.time + 1)
     yield from sorted(_followers(table, majority, roles, since, until), key=lambda doubt: doubt.since - doubt.until)
+    yield from _strangers(table, majority, roles, since, until) if table.run.replication else ()
+
+
+def _strangers(table: Table, majority: Majority, roles: Roles, since: int, until: int) -> Iterator[Doubt]:
+    """A replica that joins a primary while no member leads has found one that the run does not know."""
+    for follows in (fact for fact in roles if fact.kind == "follows" and not fact.peer and fact.host in majority.hosts):
+        for start, end in roles[follows].overlapping(since, until):
+            is_lasting = min(end, until) - start > table.run.convergence_ns // 4
+            if start > since and is_lasting and start not in table.when("leads", of=majority.hosts).may:
+                message = (
+                    f"{follows.host} seems to follow a {table.run.words.leader} that is no member; check the members"
+                )
+                yield Doubt(Reason("contradicted", message, (follows.host,)), ("wait",), start, end)
 
 
 def of_stepping_down(table: Table, host: str, since: int, until: int) -> Iterator[Doubt]:

@@ -193,6 +193,14 @@ def test_majority_recovery_asks_only_for_what_is_due(isolated: str, valid: Any, 
     assert story.finish().check(tmp_path).valid == valid
 
 
+@pytest.mark.parametrize(("follows_at", "valid"), [(15, "unknown"), (5, False)])
+def test_a_replica_may_have_found_a_primary_that_is_no_member(follows_at: int, valid: Any, tmp_path: Path) -> None:
+    story = PrimaryStory(run={"complete_reports": False})
+    story.kill("n1", 10)
+    story.add("n2", "info", "state", {"role": "FOLLOWING"}, at=follows_at)
+    assert story.finish().check(tmp_path).valid == valid
+
+
 def test_a_promotion_that_was_not_due_earns_no_verdict(tmp_path: Path) -> None:
     story = failed_over(settle_s=15)
     story.streams("n1", "n2", 33)
