@@ -78,7 +78,22 @@ def load(path: Path, settings: Mapping[str, str]) -> Config:
     notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
     notes += [f"the variable {name} is not set, so it is empty" for name in unset]
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
-    return Config(json.loads(resolved.stdout), json.loads(written.stdout or "{}"), variables, notes)
+    return Config(_with_binds(json.loads(resolved.stdout), path), json.loads(written.stdout or "{}"), variables, notes)
+
+
+def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:
+    """A named volume that is bound to a folder beside the file is a mount of that folder."""
+    folders = {}
+    for name, volume in [*model.get("volumes", {}).items()]:
+        options = (volume or {}).get("driver_opts", {})
+        folder = Path(os.path.normpath(path.parent / options.get("device", "")))
+        if "bind" in options.get("o", "").split(",") and path.parent in folder.parents and os.path.isdir(folder):
+            folders[name] = str(folder)
+            del model["volumes"][name]
+    for mount in (mount for one in model.get("services", {}).values() for mount in one.get("volumes", ())):
+        if mount.get("type") == "volume" and mount.get("source") in folders:
+            mount.update(type="bind", source=folders[mount["source"]])
+    return model
 
 
 def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
@@ -114,6 +129,8 @@ def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[st
     text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
     text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1it is no valid NAME=VALUE", text)
     remedy = f"It needs a value for {join_with_and(unset)}, in your environment or in .env." if unset else ""
+    if re.search(r"(?m):  additional properties .* not allowed", text):  # at the top level, as in Compose's version 1
+        remedy = "If these are services, indent them below a line `services:`."
     private = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, ())}
     mask = Mask(text for texts in secrets.to_mask(private, {}, str(path)).values() for text in texts)
     return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

@@ -224,6 +224,7 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}\n"
     ("text", "words"),
     [
         ("services: [", "Compose rejects it"),
+        ("a: {image: x}", "indent them below a line `services:`"),
         ("services: {a: {image: x, imag: y}}", "'imag' not allowed"),
         ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "It needs a value for UNSET_IN_TESTS"),
         ("services: {a: {image: x, profiles: [p]}}", "set COMPOSE_PROFILES"),
@@ -326,3 +327,12 @@ def test_a_copy_has_no_secret_and_says_which_it_needs(tmp_path: Path, monkeypatc
     os.utime(copy)
     with pytest.raises(UsageError, match="mine/certs: the run has no copy of it"):
         file.read(copy)
+
+
+def test_a_volume_that_is_bound_to_a_folder_beside_the_file_has_its_files(tmp_path: Path) -> None:
+    devices = {"near": "${PWD}/conf", "far": str(tmp_path)}
+    volumes = {name: {"driver_opts": {"type": "none", "o": "bind", "device": path}} for name, path in devices.items()}
+    services = {"a": {"image": "x", "volumes": ["near:/near", "far:/far"]}}
+    project = read(tmp_path / "mine", {"compose.yaml": {"services": services, "volumes": volumes}, "conf/run.sh": ""})
+    near, far = project.services["a"].container.volumes
+    assert (near.files.keys(), far) == ({".", "run.sh"}, Volume(target="/far"))
