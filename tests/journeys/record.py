@@ -176,10 +176,8 @@ def lease() -> None:
 
 
 def primary() -> None:
-    """PostgreSQL with Patroni.  Beside a frozen Patroni, a primary takes writes that are then lost."""
-    plan = FEW_WRITES + '[nemesis]\nscenarios = ["frozen-agent"]\n'
-    options = "--system patroni/stores=1 --hosts lab:2 --max-lost-writes 0 --seed 1 --time-limit 60"
-    _onethrone(f"run --plan plan.toml {options}", 1, plan)
+    """PostgreSQL with Patroni.  Its primary is cut off, and takes writes that are then lost."""
+    _run("--system patroni/stores=1 --max-lost-writes 0 --seed 1 --time-limit 120", 1)
 
 
 def live_cluster() -> None:
