@@ -174,6 +174,30 @@ def test_a_replica_without_a_role_is_not_left_out(log: str, command: str, is_mis
     assert document.missing_members(FILE, tier, logs, services) == ["late"] * is_missing
 
 
+def redis(role: str, mode: str = "standalone") -> str:
+    return f"1:{role} 04 Mar 2031 10:00:00.100 * Running mode={mode}, port=6379.\n"
+
+
+SENTINEL = redis("X", "sentinel") + "1:X 04 Mar 2031 10:00:00.200 # +monitor master main 10.0.0.1 6379 quorum 2\n"
+SENTINELS = dict.fromkeys(("s1", "s2", "s3"), SENTINEL)
+
+
+def test_redis_is_the_subject_wherever_its_sentinels_run() -> None:
+    assert subject(logs_of(a=redis("M"), b=redis("S"), **SENTINELS)) == (["a", "b"], list(SENTINELS))
+    beside = logs_of(a=redis("M") + SENTINEL, b=SENTINEL + redis("S"), witness=SENTINEL)
+    assert subject(beside) == (["a", "b"], ["a", "b", "witness"])
+    assert subject(logs_of(cache=redis("M"), **STORE)) == (list(STORE), [])
+
+
+def test_sentinels_are_never_the_subject() -> None:
+    logs = logs_of(a="", b="", **SENTINELS)
+    with pytest.raises(UsageError, match='add system = "redis-sentinel"'):
+        subject(logs)
+    with pytest.raises(UsageError, match="Remove `members`"):
+        subject(logs, SystemFile(members=tuple(SENTINELS)))
+    assert subject(logs, SystemFile(members=("a", "b"), system="redis-sentinel")) == (["a", "b"], list(SENTINELS))
+
+
 def test_a_store_waits_for_what_may_be_its_database() -> None:
     logs = logs_of(**STORE, p1="initdb", p2="", proxy="")
     services = [service(name, name) for name in logs]
