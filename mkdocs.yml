@@ -47,6 +47,7 @@ nav:
       - ci.md
       - campaigns.md
       - postgresql.md
+      - redis.md
       - leases.md
       - membership.md
       - failover.md

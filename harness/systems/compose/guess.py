@@ -9,6 +9,7 @@ The rules.  The first that finds at least three services decides, and of several
 5.  all services with one image.
 
 Services that share a `build` count as having one image.  Each service that is configured like a member is one, too.
+But servers that Sentinels watch come before those, and two are enough.
 A set-up job is never a member.  A first boot (`recognition`) replaces this guess with what the servers log.
 
 >>> from onethrone.harness.systems.containers import Container
@@ -36,7 +37,10 @@ _CLIENT = re.compile(r"client|(?<![a-z])(cli|ui|ctl)(?![a-z])|shell|test|bench|i
 
 def members(services: Collection[Service]) -> list[str]:
     """The names of the likely members, in order.  Empty if no three services look like a cluster."""
-    for sets in _candidates([one for one in services if one.name not in jobs(services)]):
+    servers = [one for one in services if one.name not in jobs(services)]
+    if len(database := _watched(servers)) >= REPLICATED_MIN:
+        return in_order(database)
+    for sets in _candidates(servers):
         largest = max(sets, key=len, default=[])
         if len(largest) >= MEMBERS_MIN:
             names = [one.name for one in largest]
@@ -54,6 +58,14 @@ def started_alike(services: Collection[Service], known: Collection[str]) -> list
     """The services with the image, the command and the names of the variables of one of these."""
     shapes = {one.name: (_repository(one), *_words(one), *sorted(one.container.environment)) for one in services}
     return [name for name, shape in shapes.items() if shape in map(shapes.get, known) and not _CLIENT.search(name)]
+
+
+def _watched(services: Collection[Service]) -> list[str]:
+    """The services that seem to run a Redis which Sentinels in other services watch.  Both have the same program."""
+    texts = {one.name: " ".join([_repository(one), *_words(one), *one.container.environment]) for one in services}
+    redis = [one.name for one in services if re.search(r"(^|/)(redis|valkey)$", _repository(one))]
+    sentinels = {name for name, text in texts.items() if "sentinel" in text.lower()}
+    return [name for name in redis if sentinels and name not in sentinels and not _CLIENT.search(name)]
 
 
 def _twins(services: Collection[Service], known: Collection[Service]) -> list[str]:

@@ -292,7 +292,7 @@ class ComposeSystem(TomlSystem):
     def _replication(self) -> Replication | None:
         """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
         if (own := super()._replication()) is None and not self._assumed.deciders:
-            return None
+            return Replication() if len(self._member_names) < guess.MEMBERS_MIN else None
         own, hosts = own or Replication(), {one.name: host for host, one in self._members.items()}
         names = own.deciders or self._assumed.deciders
         return msgspec.structs.replace(own, deciders=tuple(hosts.get(name, name) for name in names))

@@ -40,6 +40,7 @@ def service(name: str, image: str = "db", command: str = "", **fields: object) -
         ([service("a", "db:1"), service("b", "db:2"), service("c", "db@sha256:0"), service("ui", "ui")], "a b c"),
         ([*map(service, "abd"), service("c", depends_on={"d": "service_completed_successfully"})], "a b c"),
         ([service("a"), service("b"), service("ui", "ui")], ""),
+        ([service(name, "redis:7", "redis-sentinel s.conf" * (name > "b")) for name in "abxyz"], "a b"),
     ],
 )
 def test_members_are_guessed_without_images(services: list[Service], members: str) -> None:
