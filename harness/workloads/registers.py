@@ -165,6 +165,7 @@ class RegisterWorkload(Workload):
     def start(self) -> None:
         if not self._readers:
             self.await_clients()
+            self._await_application()
         self._turns, self._readers = Turns(), [_Reader(self, host) for host in self.hosts]
         super().start()
         self.spawn("watcher", "", partial(self._watch, *self._situation()))
@@ -189,6 +190,13 @@ class RegisterWorkload(Workload):
                     remedy="No fault was injected. Correct the client, and try it with `onethrone system check`.",
                 )
             time.sleep(RECONNECT_PAUSE_S)
+
+    def _await_application(self) -> None:
+        """Let its drivers start on every host, or it would miss the first fault, and its waits would include starts."""
+        hosts, deadline = self.members(), time.monotonic() + CLIENT_START_S
+        while self._application and hosts and time.monotonic() < deadline:
+            sessions = self._application.sessions
+            hosts = [host for host in hosts if isinstance(self._session_error(host, sessions), TimeoutError)]
 
     def stop(self, deadline_s: float | None = None) -> bool:
         """An operation in progress becomes `info`."""
@@ -237,12 +245,12 @@ class RegisterWorkload(Workload):
             worker.drop_session()
         return worker.open()
 
-    def _session(self, host: str) -> RegisterClient:
-        return self._clients.connect(lambda port: self._connect(host, port), self.options.deadline_s)
+    def _session(self, host: str, clients: Clients | None = None) -> RegisterClient:
+        return (clients or self._clients).connect(lambda port: self._connect(host, port), self.options.deadline_s)
 
-    def _session_error(self, host: str) -> Exception | None:
+    def _session_error(self, host: str, clients: Clients | None = None) -> Exception | None:
         try:
-            self._session(host).close()
+            self._session(host, clients).close()
         except NO_SESSION as error:
             return error
         return None

@@ -148,3 +148,13 @@ def test_the_costs_of_runs_add_up(tmp_path: Path) -> None:
     assert "Lost 40 of 152 acknowledged writes, in 2 windows of up to 19.01 s" in text
     assert "could not be counted in 1 run" in text
     assert "3 times, for up to 14.00 s" in text
+
+
+def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) -> None:
+    story = PrimaryStory()
+    story.writes("n1", 1, 1, 20)
+    for value, outcome in enumerate(("ok", "fail", "info", "ok", "fail", "ok"), 100):
+        story.add(value, "invoke", "create", value, at=value - 95, via="proxy")
+        story.add(value, outcome, "create", value, at=value - 94.5, via="proxy")
+    longest = story.finish().check(tmp_path).longest
+    assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
