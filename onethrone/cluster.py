@@ -615,7 +615,15 @@ class Cluster:
         return self._operations.operation(f, value, server)
 
     def _record(
-        self, process: int, kind: str, f: str, value: Any, server: str | None, error: str | None, age_ns: int
+        self,
+        process: int,
+        kind: str,
+        f: str,
+        value: Any,
+        server: str | None,
+        error: str | None,
+        age_ns: int,
+        _via: object,
     ) -> None:
         server = self._as_json(server)
         self._call("record", process=process, kind=kind, f=f, value=value, server=server, error=error, age_ns=age_ns)

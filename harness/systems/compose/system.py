@@ -391,7 +391,7 @@ class ComposeSystem(TomlSystem):
             ]
             yield f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
             if self._assumed.deciders:
-                yield f"their failover is decided on {join_names(self._assumed.deciders)}"
+                yield f"their failover is decided on {join_names([*self._assumed.deciders])}"
             for claim in profile.claims:
                 if claim.kind == "within":
                     yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"
