@@ -107,7 +107,7 @@ def checked_tier(
         if is_bare
         else "In this file,"
     )
-    failures = [f"{name} exited: {exit_reason(logs[name].lines) or _last(logs[name])}" for name in exited]
+    failures = [_failure(logs[name]) for name in exited]
     if tier and not tier.format.standing_leader:
         hint = f'{describe} list them as `members`, and add system = "{tier.format.name}"'
         raise UsageError(
@@ -198,6 +198,15 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable
     return Recognized(tier.members, tier.format.name, msgspec.structs.replace(assumed, deciders=deciders))
 
 
+def require_deciders(tier: Tier, keys: Recognized, path: Path, exited: Sequence[ServiceLog]) -> None:
+    """Raises UsageError for a database that nothing would fail over, unless a run can still measure something."""
+    is_alone = recognition.decided_by(tier.format) and keys.assumed.no_bounds and not keys.assumed.deciders
+    if is_alone and (exited or len(keys.members) < guess.MEMBERS_MIN):
+        problem = f"the logs show {tier}, but nothing that decides its failover: {keys.assumed.no_bounds}"
+        remedy = "See why a service exited." if exited else "Add the services that do, or see why they do not start."
+        raise UsageError("\n".join([problem, *map(_failure, exited)]), where=_shown(path), remedy=remedy)
+
+
 def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:
     """The error for servers that wait to be made a cluster, if we cannot do that."""
     return UsageError(
@@ -229,8 +238,9 @@ def _sample(log: ServiceLog) -> str:
     return printable(sample_line(log.lines)) or "nothing"
 
 
-def _last(log: ServiceLog) -> str:
-    return printable(next(filter(str.strip, reversed(log.lines)), "nothing"))
+def _failure(log: ServiceLog) -> str:
+    last = printable(next(filter(str.strip, reversed(log.lines)), "it logged nothing"))
+    return f"{log.name} exited: {exit_reason(log.lines) or last}"
 
 
 def _shown(path: Path) -> str:

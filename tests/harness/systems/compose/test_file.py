@@ -335,4 +335,4 @@ def test_a_volume_that_is_bound_to_a_folder_beside_the_file_has_its_files(tmp_pa
     services = {"a": {"image": "x", "volumes": ["near:/near", "far:/far"]}}
     project = read(tmp_path / "mine", {"compose.yaml": {"services": services, "volumes": volumes}, "conf/run.sh": ""})
     near, far = project.services["a"].container.volumes
-    assert (near.files.keys(), far) == ({".", "run.sh"}, Volume(target="/far"))
+    assert (set(near.files), far) == ({".", "run.sh"}, Volume(target="/far"))
