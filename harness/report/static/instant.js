@@ -127,13 +127,16 @@ const describeLease = (t, cluster) => {
 };
 const describeMajority = (t, cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
-  if (!cluster.majority) return `No majority is up and connected, so no ${run.words.leader} is required.`;
+  const hasDeciders = run.hosts.some(({ role }) => role === 'decider');
+  const lack = hasDeciders ? 'No healthy, eligible server has enough deciders' : 'No majority is up and connected';
+  if (!cluster.majority) return `${lack}, so no ${run.words.leader} is required.`;
   const isSound = (lane) => !isDown(lane, t, cluster) && !describeLinks(lane, cluster);
   const isWhole = run.lanes.every((lane) =>
     isService(lane) ? isSound(lane) : isInMajority(lane, cluster) || isOutside(lane, t),
   );
   if (isWhole) return `All ${run.roster ? 'members are up and connected' : 'servers are up, and no link is cut'}.`;
-  return `A majority is up and connected: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
+  const healthy = hasDeciders ? 'Healthy, and in reach of the deciders' : 'A majority is up and connected';
+  return `${healthy}: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
 /* Two leaders are no violation while one has a lower epoch, but a reader has to be told. */
