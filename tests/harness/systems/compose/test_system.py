@@ -55,6 +55,16 @@ def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, 
     assert ("known after the first boot" in out, "cannot test" in out, "more than data" in out) == (True, False, False)
 
 
+def test_a_dry_run_allows_for_a_store_until_a_first_boot_has_found_none(
+    compose: Path, tmp_path: Path, capsys: Capture
+) -> None:
+    (cut := tmp_path / "cut.toml").write_text(
+        'fault = [{ kind = "partition", shape = "from-store", targets = "leader" }]'
+    )
+    systems = (compose, system_file(compose, tmp_path, ETCD))
+    assert [command(capsys, "run", "--system", one, "--schedule", cut, "--dry-run")[0] for one in systems] == [0, 254]
+
+
 SERVER = {"build": "./server", "command": "python3 -u server.py"}
 SPELLINGS = ["server", "./server/", {"context": "shell/../server", "args": ["ID=3"]}]
 
