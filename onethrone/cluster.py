@@ -448,7 +448,7 @@ class Cluster:
         Returns:
             The fault, which is in force.
         """
-        return self.fault("kill", *targets, **({"process": process} if process else {}))
+        return self.fault("kill", *targets, **_only(process))
 
     def stop(self, *targets: str | Iterable[str]) -> Fault:
         """Stop these servers gracefully.  They start again when the fault ends.  See `fault`.
@@ -471,7 +471,7 @@ class Cluster:
         Returns:
             The fault, which is in force.
         """
-        return self.fault("pause", *targets, **({"process": process} if process else {}))
+        return self.fault("pause", *targets, **_only(process))
 
     def storm(self, kinds: str | Sequence[str] = ()) -> Fault:
         """Inject faults that are drawn from the seed, in the background.
@@ -708,6 +708,10 @@ def describe_unknown(reasons: Iterable[Reason], report: Path) -> str:
 def _now_s() -> float:
     """Libraries that freeze time replace `time.monotonic`, and leave this clock alone."""
     return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def _only(process: str) -> dict[str, Any]:
+    return {"process": process} if process else {}
 
 
 def _plain(value: Any) -> Any:

@@ -508,8 +508,8 @@ class Timeline:
         why_down |= {host: f"{fault.kind} ({fault.id})" for fault in holding for host in fault.takes_down}
         for host, states in self.services.items():
             if (host in why_down) != (states[-1].role == "down"):
-                role = "down" if host in why_down else RUNNING
-                states.append(Transition(host, op.time, op.index, role, why_down.get(host, "")))
+                why = why_down.get(host, "")
+                states.append(Transition(host, op.time, op.index, "down" if why else RUNNING, why))
 
     def _forget(self) -> None:
         if self._window_ns is None:

@@ -25,10 +25,10 @@ def context(run: Mapping[str, Any], timing: Timing, kinds: Collection[str]) -> C
     """What a storm of these kinds knows of a run whose op `run` has this value."""
     run_op = msgspec.convert(run, schema.RunOp)
     deciders, replication = run_op.deciders, run_op.replication
+    are_members = not run_op.ensemble.keys().isdisjoint(deciders)
     return Context(
         servers=len(run_op.voters),
-        primary=replication
-        and Primary(len(deciders), not run_op.ensemble.keys().isdisjoint(deciders), replication.agent),
+        primary=Primary(len(deciders), are_members, replication.agent) if replication else None,
         kinds=kinds,
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,

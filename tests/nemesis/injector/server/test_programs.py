@@ -23,7 +23,7 @@ def children(one: Ensemble, count: int = 1) -> list[int]:
         pids = list(map(int, one.sh("n1", f"cat {DIRECTORY}/out").split()))
         return pids if len(pids) >= count else []
 
-    return wait_for(started, "the supervisor has started its program")
+    return list(wait_for(started, "the supervisor has started its program"))
 
 
 def start(one: Ensemble) -> tuple[int, int]:
