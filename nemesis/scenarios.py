@@ -469,6 +469,7 @@ def lagging_replica(script: Script) -> None:
     script.start(("host-kill", *CRASH), "leader")  # its kernel would deliver what a killed server has left to send
     script.sleep(seconds=CUT_S)
     script.stop(cut)
+    script.sleep(DETECTED)  # no failover may be due, so the wait would end before the deciders have missed the primary
     script.converge()
 
 
