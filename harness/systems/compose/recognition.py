@@ -205,13 +205,13 @@ def silent_peers(names: Collection[str], logs: Mapping[str, ServiceLog], service
 def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> dict[str, list[str]]:
     """Rule 2: the services of what may be further clusters, each by its description.
 
-    Beside a database and its deciders, services that merely look alike are proxies or copies of the application.
+    Beside a database, services that merely look alike are proxies, applications, or deciders that log to a file.
     """
     others = [other for other in tiers(logs) if other.members != tier.members and other.members[0] not in tier.deciders]
     clusters = {str(other): other.members for other in others if len(other.voters) > 1}
     voters = [name for other in others for name in other.members]
     own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too
-    for names in [] if tier.deciders else guess.replicas(services, own):
+    for names in [] if decided_by(tier.format) else guess.replicas(services, own):
         if not any({*names} & {*members} for members in clusters.values()):
             clusters[f"{join_names(names)}, which look like copies of one server"] = names
     return clusters
