@@ -168,7 +168,7 @@ class RunOptions(TypedDict, total=False):
 
     settings: Annotated[
         Mapping[str, Any] | Sequence[str],
-        Flag("Change a setting of the system, as in its table [system.NAME] of a plan.", "KEY=VALUE"),
+        Flag("Change a setting of the system, or a variable of its Compose file.", "KEY=VALUE"),
     ]
     plan: Annotated[StrPath, Flag("Use this plan. Other options override it, but can only tighten its limits.")]
     hosts: Annotated[

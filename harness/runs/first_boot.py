@@ -103,7 +103,8 @@ def complete_file(
     `settings` may change its variables.  Raises UsageError, and HarnessError if the lab fails.
     """
     file, changed = schema.read(path), variables.project_with(path, settings)
-    source = _written(path, file, None, resources, changed) if changed else path
+    name = variables.label(file.name, changed)
+    source = _written(path, name, None, resources, changed) if changed else path
     project = compose.project_of(file, source)
     if not compose.needs_first_boot(file):
         return source
@@ -116,12 +117,12 @@ def complete_file(
         digests = [] if dry_run else _digests(project, members)
     if remembered is None or not (dry_run or remembered.digests == digests):
         hosts = HostsPlan(make=f"lab:{len(members)}")
-        plan = Plan(name=file.name, system=str(_written(source, file, None, resources)), hosts=hosts)
+        plan = Plan(name=file.name, system=str(_written(source, name, None, resources)), hosts=hosts)
         keys, is_final = _boot(plan, file, project, path, progress)
         remembered = _Remembered(digests, keys)
         if is_final:
             _remember(memory, remembered)
-    return _written(source, file, remembered.keys, resources)
+    return _written(source, name, remembered.keys, resources)
 
 
 def known_members(path: Path) -> list[str]:
@@ -132,11 +133,11 @@ def known_members(path: Path) -> list[str]:
 
 
 def _written(
-    path: Path, file: SystemFile, keys: Recognized | None, resources: ExitStack, changed: Project | None = None
+    path: Path, name: str, keys: Recognized | None, resources: ExitStack, changed: Project | None = None
 ) -> Path:
     """A process loads each path only once, so a new one also makes it see a Compose file that was edited."""
-    result = resources.enter_context(files.temporary_folder()) / f"{file.name}{notation.FILE}"
-    copy = changed and result.with_name(Path(file.compose).name)
+    result = resources.enter_context(files.temporary_folder()) / f"{name}{notation.FILE}"
+    copy = changed and result.with_name(Path(changed.copy.header.origin).name)
     result.write_bytes(document.completed(path, keys, copy))
     if changed and copy:
         changed.copy.write(copy)

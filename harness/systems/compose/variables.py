@@ -6,6 +6,7 @@ copy of the project (`copies`), which each run saves as usual.  So reruns and pa
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -39,6 +40,12 @@ def project_with(path: Path, changes: Iterable[str]) -> Project | None:
             remedy=f"To make a value a variable, write ${{{name.upper()}:-DEFAULT}} in its place.",
         )
     return project
+
+
+def label(name: str, project: Project | None) -> str:
+    """A file name that tells a system with these variables from one with others, as in a campaign's results."""
+    values = project.copy.header.settings.items() if project else ()
+    return re.sub(r"[^\w-]", "_", "-".join([name, *(word for pair in values for word in pair)]), flags=re.ASCII)[:100]
 
 
 def without_variables(path: Path, changes: Iterable[str]) -> list[str]:

@@ -54,6 +54,7 @@ def test_a_saved_plan_keeps_the_values_and_no_secret(options: Options, monkeypat
     with ExitStack() as resources:
         plan, _ = plan_of(options, resources, dry_run=True)
         assert command_of(plan) == expected
+        assert Path(plan.system).stem.endswith("-ELECTION_MS-500000-COMMIT-remote_apply-PEERS-x_y")
         original = originals.of(Path(plan.system))
         assert original is not None
         assert original.environment["COMMIT"] == "remote_apply", "a generated test would not set it"
