@@ -137,7 +137,7 @@ def _written(
 ) -> Path:
     """A process loads each path only once, so a new one also makes it see a Compose file that was edited."""
     result = resources.enter_context(files.temporary_folder()) / f"{name}{notation.FILE}"
-    copy = changed and result.with_name(Path(changed.copy.header.origin).name)
+    copy = result.with_name(Path(changed.copy.header.origin).name) if changed else None
     result.write_bytes(document.completed(path, keys, copy))
     if changed and copy:
         changed.copy.write(copy)

@@ -295,7 +295,7 @@ def test_the_copy_of_a_candidate_outlives_its_files(candidates: Path, tmp_path: 
 
 
 def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates: Path) -> None:
-    plan = _with_defaults(_new_plan(str(candidates), [""], 1, Plan(hosts=HostsPlan(make="lab:5"))), True, True, True)
+    plan = _with_defaults(_new_plan(str(candidates), [""], 1, Plan(hosts=HostsPlan(make="lab:5"))), True, True, "")
     measurement.check(plan, None)
     ((name, run),) = plan.systems
     _, schedule = run_of(run, dict.fromkeys(plan.faults, 1), 1)
