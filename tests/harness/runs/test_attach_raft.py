@@ -13,6 +13,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.runs.programs import environment_with
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.nats import release
@@ -152,7 +153,7 @@ def installed(lab: Lab, program: Program) -> str:
     for host in HOSTS:
         with (
             Remote(host, lab.ssh_config) as remote,
-            environment_with(remote, "", [program], "/var/lib/theirs") as paths,
+            environment_with(remote, "", [program], HostsPlan().directory) as paths,
         ):
             prefix = f"env PATH={paths['PATH']}"
     return prefix
