@@ -111,7 +111,8 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> N
     stated = {name: pair for name, pair in limits.items() if pair[1] is not None}
     if stated and all(size <= (limit or 0) for size, limit in stated.values()):
         return
-    first, last = window.acknowledgements[0], window.acknowledgements[-1]
+    direct = [ok for ok in window.acknowledgements if ok.server]  # a write through a proxy does not show who lost it
+    first, last = window.acknowledgements[0], (direct or window.acknowledgements)[-1]
     kept, advice = (
         failover_cost.next_kept(table, window, lost),
         failover_cost.advice(table.run.replication.loss_setting),

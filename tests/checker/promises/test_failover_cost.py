@@ -158,3 +158,11 @@ def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) 
         story.add(value, outcome, "create", value, at=value - 94.5, via="proxy")
     longest = story.finish().check(tmp_path).longest
     assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
+
+
+def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path: Path) -> None:
+    story = split_brain(claiming("durability"))
+    story.add(9, "invoke", "create", 50, at=29.5, via="proxy")
+    story.add(9, "ok", "create", 50, at=29.6, via="proxy")
+    (violation,) = story.finish(n1=KEPT, n2=KEPT).check(tmp_path).violations
+    assert (violation.numbers["lost"], violation.numbers["last"]) == (21, 29)

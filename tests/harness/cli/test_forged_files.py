@@ -66,7 +66,7 @@ def exit_code(command: str) -> object:
         (BISECT, ("bisect/bisect.json", "{", '{"a":' + DEEP), "nested too deep"),
         (BISECT, ("bisect/bisect.json", '"asked":1', '"asked":0'), "damaged"),
         (BISECT, ("bisect/bisect.json", "0.3.11", "a;b"), "damaged"),
-        (SYSTEM, ("thing.toml", "no_leader = '", "no_leader = '[a-{address}]"), "placeholders"),
+        (SYSTEM, ("thing.toml", "error = '", "error = '[a-{address}]"), "placeholders"),
     ],
 )
 def test_a_damaged_file_is_refused(
