@@ -71,10 +71,15 @@ def missing_members(
     return [name for name in dict.fromkeys(peers) if name not in tier.deciders]
 
 
-def late_databases(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog]) -> list[str]:
-    """The services that log as a database whose failover this tier may decide, and have shown no role."""
-    formats = {} if file.members or file.system else {name: log.format for name, log in logs.items() if not log.role}
-    return [name for name, each in formats.items() if each and recognition.decides(tier.format, each)]
+def late_databases(
+    file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]
+) -> list[str]:
+    """The services that log or start as a database whose failover this tier may decide, and have shown no role."""
+    databases = (
+        [] if file.members or file.system else [one for one in formats() if recognition.decides(tier.format, one)]
+    )
+    by_command = guess.running(services, [one.name for one in databases])
+    return [name for name, log in logs.items() if not log.role and (log.format in databases or name in by_command)]
 
 
 def awaited(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> list[str]:
@@ -82,7 +87,7 @@ def awaited(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], servic
 
     A database starts after its store, and Sentinels after their database.  So beside either, copies of a server count.
     """
-    names = [*missing_members(file, tier, logs, services), *late_databases(file, tier, logs), *tier.deciders]
+    names = [*missing_members(file, tier, logs, services), *late_databases(file, tier, logs, services), *tier.deciders]
     may_be_store = not file.members and any(recognition.decides(tier.format, each) for each in formats())
     if may_be_store or (recognition.decided_by(tier.format) and not tier.deciders):
         names += [name for copies in guess.replicas(services, tier.members) for name in copies]
@@ -132,7 +137,7 @@ def checked_tier(
             + (" But first see why a service exited." if failures else "")
             + (_BUFFERED if not any(log.lines for log in logs.values()) else ""),
         )
-    if late := late_databases(file, tier, logs):
+    if late := late_databases(file, tier, logs, services):
         samples = [f"{name} logs: {_sample(logs[name])}" for name in late if name not in exited]
         raise UsageError(
             "\n".join(

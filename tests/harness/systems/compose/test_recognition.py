@@ -199,6 +199,13 @@ def test_sentinels_are_never_the_subject() -> None:
     assert subject(logs, SystemFile(members=("a", "b"), system="redis-sentinel")) == (["a", "b"], list(SENTINELS))
 
 
+def test_a_database_that_exits_before_its_first_usual_line_is_quoted() -> None:
+    logs = logs_of(**STORE, p1="cannot create /nowhere", p2="cannot create /nowhere")
+    services = [service(name, "etcd") for name in STORE] + [service(name, command="patroni") for name in ("p1", "p2")]
+    with pytest.raises(UsageError, match=r"(?s)database on p1 and p2 never came up.*cannot create /nowhere"):
+        document.checked_tier(FILE, Path("compose.yaml"), logs, [], services)
+
+
 def test_a_store_waits_for_what_may_be_its_database() -> None:
     logs = logs_of(**STORE, p1="initdb", p2="", proxy="")
     services = [service(name, name) for name in logs]
