@@ -25,8 +25,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from onethrone.checker.facts import replicas, values, writes
-from onethrone.checker.facts.fact import EFFECTS
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.fact import EFFECTS, Extent, Fact
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.plural import join_with_and, plural
@@ -53,11 +53,13 @@ class Split(NamedTuple):
 
     new: Op
     old: list[Op]
+    paused_ns: int
+    """For how long the old one stood still in between.  A frozen agent does not count."""
 
     @property
     def length_s(self) -> float:
         """For how long both took writes."""
-        return seconds(self.old[-1].time - self.new.time)
+        return seconds(self.old[-1].time - self.new.time - self.paused_ns)
 
 
 @derived
@@ -135,7 +137,8 @@ def _split(table: Table, primary: str, host: str, since: int, until: int) -> Ite
     if new := min((ok for _, ok in answered if ok.server == primary), key=lambda op: op.index, default=None):
         old = [ok for invoke, ok in answered if ok.server == host and invoke.index > new.index]
         if old := sorted((ok for ok in old if ok.time < leads_again_at), key=lambda op: op.index):
-            yield Split(new, old)
+            pauses = (one.effects.get(Fact("paused", host), Extent()) for one in table.faults if not one.value.process)
+            yield Split(new, old, union(pause.sure for pause in pauses).within(new.time, old[-1].time).length_ns)
 
 
 def _gap_after(table: Table, host: str, time: int) -> int:

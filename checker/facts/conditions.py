@@ -436,10 +436,10 @@ def _parties(roles: frozenset[Fact]) -> frozenset[Party]:
 @derived
 def converged(table: Table, faults: View, roles: View) -> Intervals:
     """Returns when the group had converged, by one view of its conditions and one of its servers' roles."""
-    return conditions(table, faults).combine(parties(table, roles), Conditions.has_converged).where()
+    return conditions(table, faults).combine(parties(table, roles), lambda now, led: now.has_converged(led)).where()
 
 
 @derived
 def leaders(table: Table) -> Timeline[Hosts]:
     """Returns the servers that lead a quorum at each instant, as recorded."""
-    return conditions(table, "recorded").combine(parties(table, "recorded"), Conditions.leaders)
+    return conditions(table, "recorded").combine(parties(table, "recorded"), lambda now, led: now.leaders(led))

@@ -12,8 +12,7 @@ from onethrone.checker.promises.convergence import describe_obstacle
 from onethrone.checker.results import Violation
 from onethrone.harness.report.causes import waits
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, fault_line
-from onethrone.harness.report.causes.record import Group, strongest
-from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.causes.record import SLACK_NS, Group, strongest
 from onethrone.nemesis.formatting import join_names
 
 
@@ -39,7 +38,7 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     lines = [
         StoryLine(first.time, f"Write {first.value} is acknowledged, and will be lost", first.index, first.server),
         _promotion(group, new, promoted_at, " without it"),
-        _cause(group, old, first.time, max(last.time, promoted_at)),
+        _cause(group, old, first.time, first.time + SLACK_NS) or _cause(group, old, first.time, promoted_at),
         StoryLine(read.time, lack, read.index, read.server),
         None if last is first else StoryLine(last.time, f"{old} acknowledges the last of these", last.index, old),
     ]
@@ -52,7 +51,7 @@ def two_primaries(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     new, old = str(first.server), str(last.server)
     winner = group.leadership_at(first.time, new)
     promoted_at = winner.since if winner else first.time
-    ending = f"After {duration(last.time - first.time)}, {old} acknowledges its last write"
+    ending = f"{old} acknowledges its last write"
     lines = [
         StoryLine(stale.time, f"{old} acknowledges a write that was sent after one of {new}'s", stale.index, old),
         _promotion(group, new, promoted_at),

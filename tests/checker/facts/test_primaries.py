@@ -201,6 +201,14 @@ def test_a_replica_may_have_found_a_primary_that_is_no_member(follows_at: int, v
     assert story.finish().check(tmp_path).valid == valid
 
 
+def test_a_primary_that_has_to_be_replaced_is_no_leader(tmp_path: Path) -> None:
+    story = PrimaryStory()
+    story.hit(FROM_DECIDERS, 10, 40)
+    story.hit([{"disk": ["d1"]}], 9, 41)
+    verdict = story.finish().check(tmp_path)
+    assert (verdict.broken, verdict.longest.leaderless_s) == (["gray-failures"], 29.98)
+
+
 def test_a_promotion_that_was_not_due_earns_no_verdict(tmp_path: Path) -> None:
     story = failed_over(settle_s=15)
     story.streams("n1", "n2", 33)

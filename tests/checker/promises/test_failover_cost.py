@@ -109,6 +109,17 @@ def test_a_write_that_was_in_flight_proves_nothing(invoked_at: float, broken: li
     assert story.finish(n1=KEPT, n2=KEPT).check(tmp_path).broken == broken
 
 
+@pytest.mark.parametrize(("effect", "process", "length_s"), [("paused", None, 5.02), ("program", "agent", 14)])
+def test_a_paused_server_is_no_second_primary_until_it_resumes(
+    effect: str, process: str | None, length_s: float, tmp_path: Path
+) -> None:
+    story = split_brain(agent="agent")
+    story.fault("f1", "pause", [{effect: ["n1"]}], 16.5, 25.5, process=process)
+    cost = story.finish(n2=KEPT).check(tmp_path).failover_cost
+    assert cost is not None
+    assert cost.two_primaries_s == length_s
+
+
 def test_a_new_promotion_explains_a_write_even_if_it_is_reported_late(tmp_path: Path) -> None:
     story = split_brain(claiming("unique-leader"), until=10)
     story.kill("n2", 63)
