@@ -11,6 +11,7 @@ The names in `__all__` are public (docs/api.md), and so are these modules:
 |---|---|
 | `onethrone.systems` | write a plug-in for the system that you want to test |
 | `onethrone.hosts` | write a plug-in that creates a new kind of host |
+| `onethrone.on_host` | find your server from a script of a system file |
 | `onethrone.testing` | run a failing case that `onethrone shrink` saved as a test |
 | `onethrone.errors` | raise or catch Onethrone's errors |
 

@@ -39,7 +39,11 @@ class NotRunning(ConnectionRefusedError):
 
 
 class Process:
-    """A process on this host.  What cannot be read, because it has ended or is another user's, is empty."""
+    """A process on this host.  What cannot be read, because it has ended or is another user's, is empty.
+
+    Args:
+        pid: Its id on the host.
+    """
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
@@ -66,35 +70,86 @@ class Process:
         return sorted({port for _, port in self._listeners})
 
     def address(self, port: int) -> str:
-        """The address at which it accepts connections to this port: the loopback address if it listens there."""
+        """Find where it accepts connections.
+
+        Args:
+            port: One of its ports.
+
+        Returns:
+            The loopback address if it listens there, or else its own.
+        """
         bound = [address for address, own in self._listeners if own == port]
         return "127.0.0.1" if not bound or {*bound} & {"127.0.0.1", "0.0.0.0", "::"} else bound[0]
 
     def option(self, name: str, default: str = "") -> str:
-        """The last value of an option on its command line, given as `--port 1` or as `--port=1`."""
+        """Look up an option on its command line, given as `--port 1` or as `--port=1`.
+
+        Args:
+            name: The option, with its dashes.
+            default: What to return if it is not there.
+
+        Returns:
+            Its last value.
+        """
         return [default, *self.options(name)][-1]
 
     def options(self, name: str) -> list[str]:
-        """All values of an option that may be repeated."""
+        """Look up an option that may be repeated.
+
+        Args:
+            name: The option, with its dashes.
+
+        Returns:
+            All its values.
+        """
         return re.findall(f"\0{re.escape(name)}[=\0]([^\0]*)", "\0".join(self.argv))
 
     def secret(self, *names: str) -> str:
-        """The first of these variables that is set, or else the content of the file that `NAME_FILE` names."""
+        """Look up a password in its environment.
+
+        Args:
+            names: Variables.  For each, the file that `NAME_FILE` names counts too.
+
+        Returns:
+            The first value that is not empty, or "".
+        """
         values = (self.env.get(name) or self.read(self.env.get(f"{name}_FILE", "")).strip() for name in names)
         return next(filter(None, values), "")
 
     def read(self, path: str) -> str:
-        """The first megabyte of a regular file, relative to its working directory."""
+        """Read a regular file.
+
+        Args:
+            path: As the process would give it.
+
+        Returns:
+            Its first megabyte, or "".
+        """
         real = self.path(path)
         return _text(real) if os.path.isfile(real) else ""
 
     def read_all(self, path: str, *suffixes: str) -> str:
-        """Like `read`, but of a folder it returns the files with these suffixes, one after the other."""
+        """Read a file, or the files of a folder.
+
+        Args:
+            path: As the process would give it.
+            suffixes: The endings of the files to read in a folder.
+
+        Returns:
+            Their texts, one after the other.
+        """
         names = sorted(next(os.walk(self.path(path)), ("", [], []))[2]) if path else []
         return self.read(path) + "\n".join(self.read(f"{path}/{name}") for name in names if name.endswith(suffixes))
 
     def path(self, path: str) -> str:
-        """Where a script can open what the process calls `path` (rule 2)."""
+        """Translate a path (rule 2).
+
+        Args:
+            path: As the process would give it.
+
+        Returns:
+            Where a script can open it.
+        """
         root, links = f"/proc/{self.pid}/root", 0
         pending = os.path.join(_link(f"/proc/{self.pid}/cwd"), path).split("/")[::-1]
         done: list[str] = []
@@ -127,18 +182,29 @@ class Process:
 
 
 def find(*programs: str, anywhere: bool = False) -> Process:
-    """The first of `find_all`.  Raises NotRunning."""
+    """Find this host's server.  Raises NotRunning.
+
+    Args:
+        programs: Names without a folder, such as "redis-server".
+        anywhere: Whether to consider all processes of the host, despite rule 1.
+
+    Returns:
+        The first of `find_all`.
+    """
     for process in find_all(*programs, anywhere=anywhere):
         return process
     raise NotRunning(f"{programs[0]} is not running")
 
 
 def find_all(*programs: str, anywhere: bool = False) -> list[Process]:
-    """The processes of this host's server that run one of these programs: those that listen first, then by age.
+    """Find the processes of this host's server that run one of these programs.
 
     Args:
         programs: Names without a folder, such as "redis-server".
         anywhere: Whether to consider all processes of the host, despite rule 1.
+
+    Returns:
+        Those that listen first, and then by age.
     """
     parents = dict(_parents())
     processes = [process for process in map(Process, parents) if process._runs(programs)]
@@ -151,7 +217,11 @@ def find_all(*programs: str, anywhere: bool = False) -> list[Process]:
 
 
 def init_output() -> str:
-    """What the command `init` printed, such as a token.  Empty before that, and if the cluster formed by itself."""
+    """Read what the command `init` printed, such as a token.
+
+    Returns:
+        The text.  It is empty before that, and if the cluster formed by itself.
+    """
     return Process(os.getpid()).read(path) if not os.path.islink(path := _run_path("data/init.out")) else ""
 
 

@@ -408,8 +408,8 @@ class ComposeSystem(TomlSystem):
         one, own, file = self._members[host], super().server(host), self._file
         server = replace(own, aliases=(one.name, *one.aliases), startup=services.startup_of(one))
         if (built_in := self._built_in(host)) is None:
-            port = self._assumed.client_ports.get(one.name, 0)
-            return replace(server, files={**server.files, **_catalog_scripts(file)}, client_port=port)
+            own_port = self._assumed.client_ports.get(one.name, 0)
+            return replace(server, files={**server.files, **_catalog_scripts(file)}, client_port=own_port)
         base, assumed, known = built_in.server(host), self._assumed, knowledge.of(file.system)
         if not (assumed.no_clients or file.clients):
             server = _with_commands_of(base, server, steps_down=known.steps_down and not self._login)

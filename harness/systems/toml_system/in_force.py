@@ -143,7 +143,7 @@ def _settings(file: SystemFile, answers: Mapping[str, Answer]) -> dict[str, Valu
     settings: dict[str, Value] = {}
     for key in dict.fromkeys(key for one in answers.values() for key in one.settings):
         values: list[Any] = [one.settings[key] for one in answers.values() if key in one.settings]
-        kind = type(file.settings.get(key))
+        kind: type = type(file.settings.get(key))
         if key not in file.settings or not all(fits(kind, value) for value in values):
             expected = "a single word" if kind is str else "like its default under [settings]"
             raise UsageError(f"the command under [in_force] printed a value of {key[:40]!r} that is not {expected}")

@@ -71,7 +71,7 @@ def of_replica_set() -> dict[str, Any]:
     election_s = timeouts["electionTimeoutMillis"] / 1000 + max(
         0, timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
     )
-    answer = {
+    answer: dict[str, Any] = {
         "settings": {"election_s": election_s},
         "names": [me],
         "voters": len(voters),
