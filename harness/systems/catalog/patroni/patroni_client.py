@@ -39,6 +39,7 @@ class Patroni:
     """This host's Patroni, and its local configuration.  Raises `on_host.NotRunning`."""
 
     def __init__(self) -> None:
+        self.values: dict[str, Any] = {}
         for process in on_host.find_all(*PATRONI, "python3", "python"):
             words = [os.path.basename(word) for word in process.argv]
             if start := next((index + 1 for index, word in enumerate(words) if word in PATRONI), 0):
@@ -49,8 +50,7 @@ class Patroni:
 
     def _load(self, path: str) -> None:
         """Variables override a file or a folder.  Without one, PATRONI_CONFIGURATION overrides them all."""
-        process, self.values = self.process, {}
-        paths = [path]
+        process, paths = self.process, [path]
         if path and os.path.isdir(process.path(path)):
             names = sorted(os.listdir(process.path(path)))
             paths = [f"{path}/{name}" for name in names if name.endswith((".yml", ".yaml"))]
@@ -70,7 +70,7 @@ class Patroni:
 
 def flat(table: dict[str, Any], prefix: str = "") -> dict[str, Any]:
     """The values of nested tables, by keys such as `tags.nofailover`."""
-    values = {}
+    values: dict[str, Any] = {}
     for key, value in table.items():
         values |= flat(value, f"{prefix}{key}.") if isinstance(value, dict) else {f"{prefix}{key}": value}
     return values
