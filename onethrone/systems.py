@@ -81,6 +81,7 @@ from onethrone.harness.systems.services import service
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.interface import (
+    Application,
     BurstLimits,
     ClientError,
     ClientNotStarted,
@@ -96,6 +97,7 @@ from onethrone.harness.workloads.interface import (
 
 __all__ = [
     "RAFT",
+    "Application",
     "BurstLimits",
     "CandidateReport",
     "CandidateTraits",

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
@@ -88,7 +90,8 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
     """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
     nemesis = NemesisPlan(schedule=plan.nemesis.schedule)
-    schedule, _ = run_schedule.load_schedule(Plan(seed=plan.seed, hosts=plan.hosts, nemesis=nemesis))
+    hosts = msgspec.structs.replace(plan.hosts, systems={})  # these may be plug-ins, too
+    schedule, _ = run_schedule.load_schedule(Plan(seed=plan.seed, hosts=hosts, nemesis=nemesis))
     lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, foreign=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
     return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])

@@ -39,8 +39,9 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     original = registry.file_of(source) if source else None
     if original is None:
         return _write({path: TEMPLATE.read_bytes().replace(b"THIS_FILE", os.fsencode(shlex.quote(path.name)))})
-    names = sources.names(schema.read_document(original))
-    return _write({path: original.read_bytes()} | {path.parent / n: (original.parent / n).read_bytes() for n in names})
+    scripts = [original.parent / name for name in sources.names(schema.read_document(original))]
+    text = re.sub(rb'(?<=from = ")[^"]*/', b"", original.read_bytes())  # a script may be another system's
+    return _write({path: text} | {path.parent / script.name: script.read_bytes() for script in scripts})
 
 
 def create_for_compose(path: Path | None, compose: Path, members: list[str]) -> tuple[Path, str]:

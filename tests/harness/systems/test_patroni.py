@@ -10,7 +10,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
-from tests.harness.systems.test_catalog import story
+from tests.harness.systems.excerpts import story
 from tests.support.paths import ROOT
 
 

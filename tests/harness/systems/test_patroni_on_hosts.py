@@ -12,7 +12,7 @@ import pytest
 from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from tests.harness.systems.compose.test_verdicts import RESULTS, elsewhere, members, run, run_op, write
+from tests.harness.systems.compose.runs import RESULTS, elsewhere, members, run, run_op, write
 from tests.support import conda_images, images, patroni
 from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT

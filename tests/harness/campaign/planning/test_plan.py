@@ -113,7 +113,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[fault_sets]\nx = ['kil']", "[fault_sets] x: there is no 'kil' (did you mean kill?)"),
         ("[[targets]]\nfault_sets = ['al']", "there is no 'al' (did you mean all?)"),
         ("[[targets]]\n[[targets]]", "name: another target is named plain, too"),
-        ("[[targets]]\nservers = [2]", "servers: from 3 to 50, not 2"),
+        ("[[targets]]\nservers = [2]", "an election needs at least 3 participants"),
         ("[[targets]]\nservers = []", "at least one size"),
         ("[[targets]]\nshare = 0", "share: from 1"),
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.verdict import check
-from tests.harness.systems.compose.test_verdicts import (
+from tests.harness.systems.compose.runs import (
     LOSE_LEADERS,
     RESULTS,
     acknowledged,

@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 import tomllib
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -16,37 +15,29 @@ import pytest
 from onethrone import Cluster
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
+from tests.harness.systems.compose.runs import (
+    LOSE_LEADERS,
+    RESULTS,
+    acknowledged,
+    elsewhere,
+    members,
+    nats,
+    run,
+    run_op,
+    served,
+    write,
+)
 from tests.support import conda_images, images
 from tests.support.images import Registry
 from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT
 
+__all__ = ["elsewhere", "served"]
+
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 
 EXAMPLES = ROOT / "examples/compose"
-RESULTS = Path("results")
 KILL_ALL = '[[fault]]\nkind = "kill"\ntargets = "all"\nat = "2s"\nfor = "1s"\n'
-LOSE_LEADERS = """
-[[fault]]
-kind = "kill"
-targets = "leader"
-until = "converged"
-[[fault]]
-kind = "partition"
-targets = "leader"
-until = "converged"
-"""
-
-
-@pytest.fixture(scope="module")
-def served() -> Iterator[Registry]:
-    with images.registry() as registry:
-        yield registry
-
-
-@pytest.fixture(autouse=True)
-def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def example(system: str, served: Registry, *, in_memory: str = "") -> None:
@@ -57,27 +48,6 @@ def example(system: str, served: Registry, *, in_memory: str = "") -> None:
         text = text.replace("  ports:", f"  tmpfs: [{in_memory}]\n  ports:").replace("    volumes:", "    x-volumes:")
     Path("compose.yaml").write_text(text)
     Path(".env").write_text(f"{system.upper()}_IMAGE={served.push(getattr(images, system)(), f'team/db{len(system)}')}")
-
-
-def write(services: dict[str, Any]) -> None:
-    Path("compose.yaml").write_text(json.dumps({"services": services}))
-
-
-def run(schedule: str, system: str = "compose.yaml") -> Any:
-    Path("schedule.toml").write_text(schedule)
-    return onethrone("run", "--system", system, "--schedule", "schedule.toml", timeout_s=900)
-
-
-def run_op() -> dict[str, Any]:
-    return dict(next(iter(read(latest_run(RESULTS)))).value)
-
-
-def members() -> list[str]:
-    return [server["system"] for server in run_op()["ensemble"].values() if server["role"] != "service"]
-
-
-def acknowledged() -> int:
-    return sum(op.f == "create" and op.type == "ok" for op in read(latest_run(RESULTS)))
 
 
 @pytest.mark.containers
@@ -206,14 +176,6 @@ def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> No
     assert "alder only observes" in result.stderr
     assert 'members = ["bus1", "bus2", "bus3"]' in result.stderr
     assert sum(op.f == "read-all" and op.type == "ok" for op in read(latest_run(RESULTS))) >= 3
-
-
-def nats(served: Registry) -> dict[str, Any]:
-    program = shutil.which("nats-server") or "/usr/sbin/nats-server"
-    image = served.push(images.with_programs("bus", program).derive("bus", Entrypoint=[program]))
-    routes = ",".join(f"nats://bus{n}:6222" for n in (1, 2, 3))
-    flags = f"-js -sd /data -m 8222 --cluster_name c --cluster nats://0.0.0.0:6222 --routes {routes}"
-    return {f"bus{n}": {"image": image, "command": f"--name s{n} {flags}"} for n in (1, 2, 3)}
 
 
 @pytest.mark.compose

@@ -75,6 +75,7 @@ def install(folder: Path, container: Container) -> Installed:
     spec = ServerSpec(identity="1", command=Command((), str(folder), ""), parser=NotImplemented, container=container)
     (folder / "programs").mkdir(parents=True)
     for name, content in spec.read_files().items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
     for program in spec.needed_programs:
         with programs.fetched(program, Platform(platform.machine(), "3.9.0", "")) as tree:

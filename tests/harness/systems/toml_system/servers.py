@@ -42,6 +42,7 @@ class Servers:
     def install(self, host: str) -> None:
         (self.root / host).mkdir(0o755, exist_ok=True)
         for name, content in self.system.server(host).read_files().items():
+            (self.root / host / name).parent.mkdir(parents=True, exist_ok=True)
             (self.root / host / name).write_bytes(content)
 
     def start(self, host: str = "n1", wrappers: Sequence[Sequence[str]] = ()) -> subprocess.Popen[bytes]:

@@ -240,7 +240,8 @@ unique = "always"
         "6: [patterns] no_leader: has a group 'view'; it may have epoch",
         "7: [patterns] votes: needs the groups leader and epoch: whom the server voted for, and in which epoch",
         "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
-        '12: [claims] unique-leader: needs "always" or "strict" or "durable", not \'10s\'',
+        '12: [claims] unique-leader: needs "always" or "strict" or "durable", or with [replication] a limit such as '
+        "\"5s\", not '10s'",
         "12: [claims] unique-leader: needs a group epoch in [patterns] leads, to show what a server leads",
         "13: [claims] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
         "14: [claims] evidence: needs a plug-in: patterns cannot provide the data to judge it",
