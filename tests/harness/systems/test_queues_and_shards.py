@@ -106,7 +106,7 @@ def test_rabbitmq_servers_that_wait_to_be_clustered_get_a_queue(served: images.R
     variables = {f"RABBITMQ_DEFAULT_{key}": value for key, value in login.items()} | {"RABBITMQ_ERLANG_COOKIE": "c"}
     output, run = run_compose({f"mq{n}": {"image": image, "environment": variables} for n in (1, 2, 3)}, KILL)
     assert "the subject is the quorum queue onethrone" in output
-    assert run["settings"]["net_ticktime_s"] == 60
+    assert 95 <= run["bounds"]["convergence_s"] <= 98, "from the default net_ticktime of 60 s"
 
 
 def test_an_attached_rabbitmq_is_judged_by_a_queue_of_its_own(tmp_path: Path) -> None:
