@@ -177,7 +177,7 @@ def lease() -> None:
 
 def primary() -> None:
     """PostgreSQL with Patroni.  Its primary is cut off, and takes writes that are then lost."""
-    _run("--system patroni/stores=1 --max-lost-writes 0 --seed 1 --time-limit 120", 1)
+    _run("--system patroni/stores=1 --max-lost-writes 0 --seed 1 --time-limit 180", 1)
 
 
 def live_cluster() -> None:

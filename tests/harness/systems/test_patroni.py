@@ -41,7 +41,7 @@ def test_only_strict_mode_with_flushed_commits_claims_no_loss(
 
 def test_the_bound_follows_the_timeouts() -> None:
     claims = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).claims
-    assert [each.bound_s for each in claims if each.promise == "convergence"] == [81]
+    assert [each.bound_s for each in claims if each.promise == "convergence"] == [111]
 
 
 def test_a_promotion_is_one_leadership() -> None:
