@@ -177,7 +177,7 @@ def test_mongodb_is_attached_with_its_own_timeout_port_and_key(lab: Lab, tmp_pat
     initiate = json.dumps({"_id": "own", "members": members, "settings": {"electionTimeoutMillis": 3000}})
     ask = f"{env} mongo --quiet --port 27555 --eval {shlex.quote(f'rs.initiate({initiate}); db.isMaster().primary')}"
     wait_for(lambda: on_host(lab, "n1", f"{ask} || true").strip().endswith(":27555"), "there is a primary", 90)
-    assert bound_s(judged(lab, tmp_path, "mongodb")) == 26
+    assert bound_s(judged(lab, tmp_path, "mongodb")) == 56
 
 
 @pytest.mark.attach

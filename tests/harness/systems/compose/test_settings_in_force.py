@@ -77,7 +77,7 @@ def test_mongodb_with_a_password_and_a_member_without_a_vote(served: Registry) -
     replica_set(served, {}, {}, {}, {"votes": 0, "priority": 0}, has_password=True)
     assert_valid_with_clients()
     assert members() == ["doc1", "doc2", "doc3"]
-    assert 24 <= run_op()["bounds"]["convergence_s"] < 27
+    assert 54 <= run_op()["bounds"]["convergence_s"] < 57
 
 
 def test_mongodb_with_an_arbiter(served: Registry) -> None:

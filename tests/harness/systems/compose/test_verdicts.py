@@ -216,7 +216,7 @@ files."initiate.py" = { from = "initiate.py" }
 programs.pymongo = { pypi = "pymongo", version = "4.10.1" }
 """)
     assert_valid_unless_starved(run(LOSE_LEADERS, "docs.toml"), RESULTS)
-    assert 24 <= run_op()["bounds"]["convergence_s"] < 27
+    assert 54 <= run_op()["bounds"]["convergence_s"] < 57
     assert acknowledged() > 0
 
 
