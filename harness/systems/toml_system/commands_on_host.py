@@ -408,12 +408,12 @@ def stop_others() -> None:
     signal_others(signal.SIGKILL)
 
 
-def reap_daemons(server: int) -> None:
+def reap_daemons(server: subprocess.Popen[bytes]) -> None:
     """A server may wait for a daemon of its own to vanish.  Our other threads wait for their own children."""
     with contextlib.suppress(OSError):
-        options = os.WEXITED | os.WNOHANG | os.WNOWAIT | WAIT_NOT_THREAD
-        while (child := os.waitid(os.P_ALL, 0, options)) and child.si_pid != server:
-            os.waitpid(child.si_pid, 0)
+        while (child := os.waitpid(-1, os.WNOHANG | WAIT_NOT_THREAD))[0]:
+            if child[0] == server.pid:
+                server.returncode = os.waitstatus_to_exitcode(child[1])
 
 
 def supervise(server: subprocess.Popen[bytes]) -> None:
@@ -421,7 +421,7 @@ def supervise(server: subprocess.Popen[bytes]) -> None:
     while server.poll() is None:
         with contextlib.suppress(subprocess.TimeoutExpired):
             server.wait(LOG_PERIOD_S)
-        reap_daemons(server.pid)
+        reap_daemons(server)
         if os.fstat(1).st_size > LOG_MAX:
             log_event(ended=f"the server's log, including the answers to polls, is over {LOG_MAX >> 20} MB")
             server.kill()
