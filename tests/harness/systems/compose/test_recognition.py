@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from pathlib import Path
 
 import pytest
@@ -121,6 +122,7 @@ def test_of_two_clusters_the_user_chooses_even_if_one_never_comes_up(others: dic
     with pytest.raises(UsageError, match="several clusters") as error:
         document.checked_tier(FILE, Path("compose.yaml"), logs, [], [service(name, name) for name in logs])
     assert choice in str(error.value)
+    assert re.findall(r"\S+ logs: .*", str(error.value)) == ["pg-a logs: Traceback"] * ("pg-a" in others)
     assert 'members = ["ea", "eb", "ec"]' in str(error.value)
 
 
@@ -151,6 +153,7 @@ def test_a_server_of_the_store_that_never_came_up_still_counts_for_its_majority(
     [
         ({"p1": patroni("p1"), "p2": "Traceback"}, "needs 2 members, and the logs show only .* Patroni on p1"),
         ({"db": "2031-03-04 10:00:00,100 ERROR: Error communicating with DCS"}, "database on db never came up"),
+        ({"db": "2031-03-04 10:00:00,100 INFO: waiting on etcd"}, "db never came up\ndb logs: .*waiting on etcd"),
     ],
 )
 def test_a_store_does_not_stand_in_for_its_database(others: dict[str, str], problem: str) -> None:
