@@ -92,6 +92,7 @@ def load_class(path: Path) -> type[System]:
         __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
         member_hosts = tuple(map(services.host_of, members_of(file, project)))
+        _claim_sources = dict.fromkeys(file.claims.keys() - own.claims.keys(), "from the servers' timeouts")
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
@@ -227,6 +228,8 @@ class ComposeSystem(TomlSystem):
     """The services of a Compose file.  `given` are the keys that the system file has."""
 
     names: MemberNames
+    _claim_sources: Mapping[str, str] = {}
+    """Where each bound comes from that the user's file does not claim itself."""
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
         """Raises UsageError unless there is one host for each member."""
@@ -365,7 +368,8 @@ class ComposeSystem(TomlSystem):
         if self._file.clients is not None:
             result = attached.only_reported(result, {"appends"}, "the file does not claim it for its [clients]")
         by_name = {claim.promise: claim for claim in result}
-        by_name |= {name: claims.claim_of(self._file, name) for name in self._file.claims}
+        sources = self._claim_sources
+        by_name |= {name: claims.claim_of(self._file, name, sources.get(name, "")) for name in self._file.claims}
         return [claim for name, claim in by_name.items() if catalog.claimed_as(name) == name]
 
     def _timing(self, timing: Timing) -> Timing:

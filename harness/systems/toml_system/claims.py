@@ -34,8 +34,8 @@ def claims_of(file: SystemFile) -> tuple[PromiseClaim, ...]:
     )
 
 
-def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
-    """What the file claims about a promise, as a profile states it."""
+def claim_of(file: SystemFile, promise: str, source: str = "") -> PromiseClaim:
+    """What the file claims about a promise, as a profile states it.  `source` says where its bound comes from."""
     bound_s = UNCLAIMED_ROUNDS * file.detect_s
     if file.claims.get(promise, "always" if catalog.promises()[promise].presumed else "reported") == "reported":
         why = (
@@ -46,7 +46,7 @@ def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
         return PromiseClaim(promise, "reported", bound_s, why=why)
     if not catalog.promises()[promise].bound:
         return PromiseClaim(promise)
-    bound_s, formula = file.bound_s(promise) or bound_s, "as its file claims"
+    bound_s, formula = file.bound_s(promise) or bound_s, source or "as its file claims"
     if file.poll.command and file.log_patterns.keys() - {"error", "alias"}:  # a line of the log can void one answer
         bound_s, formula = bound_s + 2 * file.poll.every_s, f"{formula}, and the time of two polls"
     elif file.poll.command:

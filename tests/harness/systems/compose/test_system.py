@@ -169,6 +169,14 @@ def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Pa
     assert (judged(path)["convergence"], profile(path).default_port) == (50.5, 4646)
 
 
+@pytest.mark.parametrize(
+    ("claim", "source"), [("", "from the servers' timeouts"), ('claims.convergence = "9s"', "as its file claims")]
+)
+def test_a_bound_is_the_users_only_if_they_claimed_it(compose: Path, tmp_path: Path, claim: str, source: str) -> None:
+    path = system_file(compose, tmp_path, f'system = "nomad"\nassumed.settings.raft_multiplier = 4\n{claim}')
+    assert f"({source}, " in next(line for line in profile(path).assumptions if "bound of convergence" in line)
+
+
 def test_kraft_has_a_bound_and_no_clients(compose: Path, tmp_path: Path) -> None:
     path = system_file(compose, tmp_path, 'system = "kraft"\nassumed.settings.fetch_timeout_ms = 9000\n')
     assert (judged(path)["convergence"], profile(path).clients) == (65, None)
