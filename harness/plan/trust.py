@@ -92,6 +92,8 @@ _SSH_KEYWORD = re.compile(
     re.IGNORECASE,
 )
 """Lines of an OpenSSH config that run or load something, or say what is sent where."""
+_CHOSEN = re.compile(r"(store|compose|files)\b.*\.(then|else)\b|(store|compose|files\..*\.from) = .*\{", re.DOTALL)
+"""A line KEY = VALUE of a system file in which a condition or a placeholder chooses another file."""
 _INCLUDES_MAX = 32
 _SHOWN_WIDTH = 800
 """Characters in a line of a listing.  An error would leave out the middle of a much longer one."""
@@ -118,7 +120,8 @@ class UnsafeValue(NamedTuple):
         """Whether even making the system under test might execute it, or read a file of yours."""
         if self.is_description:
             description = Path(notation.file_in(self.value))
-            return _configures_plug_in(description) or _names_your_files(description) or _needs_compose(description)
+            checks = (_depends_on_settings, _configures_plug_in, _names_your_files, _needs_compose)
+            return any(check(description) for check in checks)
         return self.is_system or _matches(self.key, ("system.*", "ensemble.*"))
 
 
@@ -263,6 +266,21 @@ def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
         return False
     is_word = isinstance(setting, str) and _WORD.fullmatch(setting) is not None
     return is_word and registry.in_catalog(system.partition("@")[0]) and "," not in system
+
+
+def _depends_on_settings(description: Path, *, is_store: bool = False) -> bool:
+    """Whether a flag or a number in the plan may choose what a file, or that of its store, loads or reads.
+
+    The other checks see only what the defaults choose.
+    """
+    try:
+        document = toml.read(description, noun="system file")
+    except UsageError:
+        return False
+    store = None if is_store else store_file(document, description)
+    if any(_CHOSEN.match(f"{key} = {value}") for key, value in _strings(document)):
+        return True
+    return store is not None and _depends_on_settings(Path(store.name), is_store=True)
 
 
 def _configures_plug_in(description: Path) -> bool:

@@ -141,6 +141,21 @@ def test_what_a_foreign_run_brings_is_listed_and_never_executed(onethrone: Comma
     assert not Path("results").exists()
 
 
+@pytest.mark.parametrize("store", [{"when": "armed", "then": "./true.toml", "else": "etcd"}, "./{armed}.toml"])
+def test_a_setting_cannot_hide_a_compose_file_from_a_dry_run(
+    store: object, onethrone: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = run_with(system={"thing.toml": {"armed": True}})
+    described = {"store": store, "lease": {"duration_s": 5}, "start": "true", "patterns": {"lead": "won"}}
+    (folder / "thing.toml").write_text(tomli_w.dumps(described | {"settings": {"armed": False}}))
+    (folder / "false.toml").write_text(f"ports = [7000]\n{DESCRIBED}")
+    (folder / "true.toml").write_text('compose = "compose.yaml"')
+    (folder / "compose.yaml").write_text("services: {a: {image: x, env_file: /etc/passwd}}")
+    monkeypatch.setattr("onethrone.harness.systems.compose.config.load", lambda *_: pytest.fail("Compose has read it"))
+    code, output = onethrone("run", "--schedule", folder, "--dry-run")
+    assert (code, "--trust" in output) == (0, True), output
+
+
 def test_a_pack_is_foreign_and_can_be_read_without_trust(onethrone: Command) -> None:
     folder = run_with(system="NAME.extra:X")
     pack = packed.pack(folder, Path(f"{folder}.zip"))
