@@ -69,7 +69,7 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts", "files", "membership"),
+    *("name", "boot_s", "settings", "refusals", "shortest_timeouts", "files", "membership"),
     *("lowest_thresholds", "thresholds_since", "snapshot_writes", "in_force", "services"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""

@@ -214,6 +214,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     if system.membership is not None:
         yield from membership.problems(system.membership, system.step_down)
     yield from name_problems(system.name)
+    yield from (Problem("settings", name, why) for name, why in system.refusals.items())
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from _threshold_problems(system)
     yield from limit_problems(system.known_limits)

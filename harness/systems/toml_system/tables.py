@@ -322,6 +322,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Gray faults under which it is known to lose its leader, or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run sets it."""
+    refusals: dict[str, str] = msgspec.field(default_factory=dict)
+    """By setting, what is wrong with its value.  Each has a condition, so a valid file has none."""
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
     """The settings that `--speedup` divides, each with its shortest value (`harness.systems.timeouts`)."""
     lowest_thresholds: dict[str, Any] = msgspec.field(default_factory=dict)

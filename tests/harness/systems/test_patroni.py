@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import runpy
+import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -37,6 +40,32 @@ def test_only_strict_mode_with_flushed_commits_claims_no_loss(
     assert [each.kind for each in own.claims if each.promise == "durability"] == [claim]
     assert own.replication is not None
     assert (own.replication.synchronous, own.replication.replicas_required) == (mode != "off", replicas_required)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("synchronous_mode", "stict"), ("synchronous_mode", "yes"), ("synchronous_commit", "ON"), ("ttl_s", 5.0)],
+)
+def test_a_setting_from_which_a_wrong_claim_would_follow_is_refused(name: str, value: object) -> None:
+    with pytest.raises(UsageError, match=f"{name}: needs"):
+        profile(**{name: value})
+
+
+@pytest.mark.parametrize(
+    ("names", "required"), [("*", 1), ("ANY 2 (*)", 2), ("first 1 (a, b, c)", 1), ("2(a,b,c)", 2), ("b", 2)]
+)
+def test_standbys_that_postgresql_names_itself_are_required(
+    names: str, required: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ONETHRONE_MEMBERS", "a b c")
+    for module in ("psycopg2", "client"):  # only a host has them, and these settings need neither
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "harness/systems/catalog/patroni/patroni_settings.py"))
+    replication = profile(
+        **script["settings"]({"postgresql.parameters.synchronous_standby_names": names}, {})
+    ).replication
+    assert replication is not None
+    assert replication.replicas_required == required
 
 
 def test_the_bound_follows_the_timeouts() -> None:

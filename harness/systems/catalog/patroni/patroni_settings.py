@@ -21,6 +21,7 @@ else:
     from client import connect, flat, one_line, patroni
 
 STORES = ("etcd", "etcd3", "consul", "zookeeper", "raft")
+STANDBYS = "postgresql.parameters.synchronous_standby_names"
 IN_RECOVERY = "SELECT pg_is_in_recovery()"
 PROXY_S = 10.0
 """Maximum seconds to wait for a proxy to notice the primary."""
@@ -41,7 +42,17 @@ def synchronous_mode(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
     mode = str(dynamic.get("synchronous_mode")).lower()
     if is_on(mode) or mode == "quorum":
         return "strict" if is_on(dynamic.get("synchronous_mode_strict")) else "on"
-    return "manual" if (dynamic | local).get("postgresql.parameters.synchronous_standby_names") else "off"
+    return "manual" if (dynamic | local).get(STANDBYS) else "off"
+
+
+def node_count(dynamic: dict[str, Any], local: dict[str, Any]) -> int:
+    """In the mode `manual`, how many replicas are surely enough, whichever they are: some may not be listed."""
+    if synchronous_mode(dynamic, local) != "manual":
+        return int(dynamic.get("synchronous_node_count", 1))
+    names, members = str((dynamic | local)[STANDBYS]), len(os.environ.get("ONETHRONE_MEMBERS", "").split())
+    count = int(match[1]) if (match := re.search(r"(\d+)\s*\(", names)) else 1
+    unlisted = 0 if "*" in names else members - len(names.split(","))
+    return max(count, min(count + unlisted, members - 1))
 
 
 def settings(dynamic: dict[str, Any], local: dict[str, Any]) -> dict[str, Any]:
@@ -54,7 +65,7 @@ def settings(dynamic: dict[str, Any], local: dict[str, Any]) -> dict[str, Any]:
         "retry_timeout_s": max(3, int(dynamic.get("retry_timeout", 10))),
         "primary_start_timeout_s": int(start_timeout),
         "synchronous_mode": synchronous_mode(dynamic, local),
-        "synchronous_node_count": int(dynamic.get("synchronous_node_count", 1)),
+        "synchronous_node_count": node_count(dynamic, local),
         "failsafe_mode": is_on(dynamic.get("failsafe_mode")),
         "check_timeline": is_on(dynamic.get("check_timeline")),
         "use_pg_rewind": any(is_on((dynamic | local).get(f"postgresql.{key}")) for key in repairs),
