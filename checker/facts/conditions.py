@@ -278,7 +278,10 @@ class PrimaryConditions(Conditions):
         gray |= {Fact("gray", host) for host in near & self.hosts(*IMPAIRING, "recovering")}
         required = self.settings.replicas_required
         may_hang = self.primary in hosts and bool(self.hosts("standby") - hosts - self.hosts("down", "stopped"))
-        is_read_only = len(hosts) <= required or bool(required and gray) or may_hang
+        no_standbys = self._replicas.intersection(
+            self.settings.ineligible if required and self.settings.synchronous else ()
+        )
+        is_read_only = len(hosts - no_standbys) <= required or bool(required and gray) or may_hang
         return Majority(hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only)
 
     @cached_property

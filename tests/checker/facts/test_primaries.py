@@ -159,6 +159,23 @@ def test_writes_are_due_only_with_the_required_replicas(required: int, broken: l
     assert (verdict.broken, verdict.valid) == (broken, not broken)
 
 
+@pytest.mark.parametrize(
+    ("synchronous", "ineligible", "broken"),
+    [(True, "n3", []), (True, "n1", ["availability"]), (False, "n3", ["availability"])],
+)
+def test_a_replica_that_is_never_promoted_may_be_no_standby(
+    synchronous: bool, ineligible: str, broken: list[str], tmp_path: Path
+) -> None:
+    story = PrimaryStory(
+        3, {"client_timeout_s": 2}, replicas_required=1, synchronous=synchronous, ineligible=[ineligible]
+    )
+    story.kill("n2", 10, 40)
+    story.streams("n2", "n1", 41)
+    for since, until, outcome in ((1, 10, "ok"), (10, 41, "info"), (41, 62, "ok")):
+        story.writes("n1", since, since, until, outcome)
+    assert story.finish().check(tmp_path).broken == broken
+
+
 def test_a_decider_that_exits_by_itself_is_a_doubt(tmp_path: Path) -> None:
     story = PrimaryStory()
     story.add("controller", "info", "service-exited", {"service": "d1"}, at=5)
