@@ -146,6 +146,14 @@ def _gap_after(table: Table, host: str, time: int) -> int:
     return gaps[0][0] if gaps else FOREVER
 
 
+def _stranded_s(table: Table) -> float:
+    served, bound_ns = writes.served(table), table.run.convergence_ns
+    waits = ((since, until) for since, until in writes.waits_of_application(table) if until - since > bound_ns)
+    return seconds(
+        max((end - start for start, end in waits if served.within(start, end).length_ns > bound_ns), default=0)
+    )
+
+
 class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
     """The figures of one run, or of many.  Counts add up, and times are the longest."""
 
@@ -165,6 +173,10 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
     two_primaries_s: Bound = 0.0
     not_rejoined: tuple[str, ...] = ()
     """The members that may have diverged, and had not rejoined after full recovery."""
+    read_only: bool = False
+    """Whether that left the primary with fewer replicas than it needs to acknowledge a write."""
+    stranded_s: Bound = 0.0
+    """The longest wait of the application's client in which servers took writes for more than `convergence` allows."""
 
     @classmethod
     def of(cls, table: Table) -> FailoverCost | None:
@@ -174,6 +186,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         acknowledged, lost = values.of(table).acknowledged, {one for loss in losses(table) for one in loss.values}
         spans, is_known = windows(table, lost), bool(lost) or is_counted(table)
         healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
+        gone = tuple(host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end))
         return cls(
             settings,
             acknowledged=len(acknowledged) if is_known else 0,
@@ -185,7 +198,9 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             diverged=has_diverged(table, lost),
             splits=len(splits(table)),
             two_primaries_s=max((split.length_s for split in splits(table)), default=0.0),
-            not_rejoined=tuple(host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end)),
+            not_rejoined=gone,
+            read_only=bool(gone) and len(table.run.voters) - len(gone) <= settings.replicas_required,
+            stranded_s=_stranded_s(table),
         )
 
     def __add__(self, other: FailoverCost | None) -> FailoverCost:
@@ -193,7 +208,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             return self
         counts = ("acknowledged", "lost", "uncounted", "windows", "splits")
         fields = {name: getattr(self, name) + getattr(other, name) for name in counts}
-        greatest = ("window_s", "two_primaries_s", "diverged", "own_loss")
+        greatest = ("window_s", "two_primaries_s", "diverged", "own_loss", "read_only", "stranded_s")
         fields |= {name: max(getattr(self, name), getattr(other, name)) for name in greatest}
         hosts = tuple(sorted({*self.not_rejoined, *other.not_rejoined}))
         return FailoverCost(self.settings, not_rejoined=hosts, **fields)
@@ -220,6 +235,11 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.not_rejoined:
             remedy = f" ({settings.rewind_setting} would allow that)" if settings.rewind_setting else ""
             sentences.append(f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover{remedy}")
+        if self.read_only:
+            sentences.append("The primary was left with too few replicas to take writes")
+        if self.stranded_s:
+            wait = f"The application's client could not write for {format_duration(self.stranded_s)}"
+            sentences.append(f"{wait}, although servers took writes (check how it finds the primary)")
         return " ".join(f"{sentence}." for sentence in sentences)
 
 

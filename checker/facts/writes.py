@@ -141,12 +141,17 @@ def longest_wait(table: Table, since: int, until: int) -> Span | None:
 
 def longest_wait_of_application(table: Table) -> int | None:
     """Returns the longest time, in ns, in which the application's client tried in vain; None if there is none."""
-    longest, began = None, FOREVER
+    return max((until - since for since, until in waits_of_application(table)), default=None)
+
+
+def waits_of_application(table: Table) -> list[Span]:
+    """Returns each time from a try of the application's client until its next acknowledgement, or its last op."""
+    ends, began = dict[int, int](), FOREVER
     for op in (op for op in _writes(table) if op.via):
         began = min(began, op.time)
-        longest = max(longest or 0, op.time - began)
+        ends[began] = op.time
         began = FOREVER if op.type == "ok" else began
-    return longest
+    return list(ends.items())
 
 
 def _clipped(began: int, ended: int, since: int, until: int) -> tuple[int, int]:

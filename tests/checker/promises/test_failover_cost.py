@@ -177,3 +177,24 @@ def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path
     story.add(9, "ok", "create", 50, at=29.6, via="proxy")
     (violation,) = story.finish(n1=KEPT, n2=KEPT).check(tmp_path).violations
     assert (violation.numbers["lost"], violation.numbers["last"]) == (21, 29)
+
+
+@pytest.mark.parametrize(("until", "servers", "is_named"), [(62, "ok", True), (18, "ok", False), (30, "fail", False)])
+def test_an_application_that_does_not_find_the_primary_is_in_the_headline(
+    until: int, servers: str, is_named: bool, tmp_path: Path
+) -> None:
+    story = PrimaryStory()
+    story.writes("n1", 10, 10, until, servers)
+    for second in range(1, 62):
+        story.add(9, "invoke", "create", 100 + second, at=second, via="proxy")
+        story.add(9, "fail" if 10 <= second < until else "ok", "create", 100 + second, at=second + 0.1, via="proxy")
+    headline = story.finish().check(tmp_path).headline
+    assert ("The application's client could not write for 51" in headline, "application" in headline) == (is_named,) * 2
+
+
+@pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
+def test_a_primary_that_is_left_without_its_replicas_is_in_the_headline(
+    required: int, is_named: bool, tmp_path: Path
+) -> None:
+    story = split_brain(rewinds=False, replicas_required=required)
+    assert ("too few replicas" in story.finish(n2=KEPT).check(tmp_path).headline) == is_named
