@@ -23,6 +23,8 @@ else:
 STORES = ("etcd", "etcd3", "consul", "zookeeper", "raft")
 STANDBYS = "postgresql.parameters.synchronous_standby_names"
 IN_RECOVERY = "SELECT pg_is_in_recovery()"
+IDENTITY = "SELECT extract(epoch FROM pg_postmaster_start_time())::text || ':' || current_setting('port')"
+"""START:PORT.  It tells this primary from that of another cluster behind the same proxy."""
 PROXY_S = 10.0
 """Maximum seconds to wait for a proxy to notice the primary."""
 
@@ -108,14 +110,32 @@ def of_clients() -> tuple[dict[str, str], str]:
         return {}, f"PostgreSQL does not let Patroni's superuser in ({one_line(error)[-200:]})" if is_locked else ""
 
 
+def reached(via: str = "") -> str:
+    """The IDENTITY of the server that this endpoint leads to now; empty if there is none."""
+    with contextlib.suppress(OSError, psycopg2.Error):
+        return str(query(IDENTITY, via))
+    return ""
+
+
+def forwards_ports(via: str, endpoints: list[str]) -> bool:
+    """Whether its service only passes each server's own port on.  No such port follows a failover."""
+    others = (one for one in endpoints if one != via and one.partition(":")[0] == via.partition(":")[0])
+
+    def is_own_port(endpoint: str) -> bool:
+        return reached(endpoint).partition(":")[2] == endpoint.partition(":")[2]
+
+    return is_own_port(via) and any(map(is_own_port, others))
+
+
 def proxy() -> str:
-    """The first port of another service that leads to the primary each time.  One for reads may do so by turns."""
+    """The first port of another service that leads to this primary each time.  One for reads may do so by turns."""
     endpoints, deadline = os.environ.get("ONETHRONE_SERVICES", "").split(), time.monotonic() + PROXY_S
+    own = query(IDENTITY)
     while endpoints and time.monotonic() < deadline:
         for via in endpoints:
-            with contextlib.suppress(OSError, psycopg2.Error):
-                if time.monotonic() < deadline and not any(query(IN_RECOVERY, via) for _ in range(4)):
-                    return via
+            leads_here = time.monotonic() < deadline and all(reached(via) == own for _ in range(4))
+            if leads_here and not forwards_ports(via, endpoints):
+                return via
         time.sleep(1)
     return ""
 
