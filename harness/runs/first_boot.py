@@ -209,7 +209,7 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
         if keys.lacks_something:  # a server that has just joined may not have answered yet
             time.sleep(AGAIN_S)
             keys = _recognized(lab, tier, logs, file, project)
-        document.require_deciders(tier, keys, path, [logs[name] for name in failed])
+        document.require_deciders(tier, keys, path, logs, failed)
         # A service that has failed may have been one more member.  With another image it is none, like a dashboard.
         image = {name: one.container.image for name, one in project.services.items()}
         lacks_member = not {image[name] for name in failed}.isdisjoint(image[name] for name in names)

@@ -205,13 +205,20 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable
     return Recognized(tier.members, tier.format.name, msgspec.structs.replace(assumed, deciders=deciders))
 
 
-def require_deciders(tier: Tier, keys: Recognized, path: Path, exited: Sequence[ServiceLog]) -> None:
-    """Raises UsageError for a database that nothing would fail over, unless a run can still measure something."""
+def require_deciders(
+    tier: Tier, keys: Recognized, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]
+) -> None:
+    """Raises UsageError for a database that nothing would fail over, unless a run can still measure something.
+
+    It quotes the other services too: one that its policy restarts again and again has not `exited`.
+    """
     is_alone = recognition.decided_by(tier.format) and keys.assumed.no_bounds and not keys.assumed.deciders
     if is_alone and (exited or len(keys.members) < guess.MEMBERS_MIN):
         problem = f"the logs show {tier}, but nothing that decides its failover: {keys.assumed.no_bounds}"
         remedy = "See why a service exited." if exited else "Add the services that do, or see why they do not start."
-        raise UsageError("\n".join([problem, *map(_failure, exited)]), where=_shown(path), remedy=remedy)
+        others = [log for name, log in logs.items() if log.lines and name not in (*keys.members, *exited)]
+        lines = [*(_failure(logs[name]) for name in exited), *(f"{log.name} logs: {_sample(log)}" for log in others)]
+        raise UsageError("\n".join([problem, *lines]), where=_shown(path), remedy=remedy)
 
 
 def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:

@@ -18,7 +18,7 @@ from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.reports import ProcessStopped, StateReport
 from onethrone.harness.systems.toml_system.patterns import PatternSet
-from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from tests.support.paths import ROOT
 
 SAMPLES = ROOT / "tests/harness/systems"
@@ -191,6 +191,15 @@ def test_redis_is_the_subject_wherever_its_sentinels_run() -> None:
     beside = logs_of(a=redis("M") + SENTINEL, b=SENTINEL + redis("S"), witness=SENTINEL)
     assert subject(beside) == (["a", "b"], ["a", "b", "witness"])
     assert subject(logs_of(cache=redis("M"), **STORE)) == (list(STORE), [])
+
+
+def test_sentinels_that_never_stay_up_are_quoted() -> None:
+    logs = logs_of(a=redis("M"), b=redis("S"), s1="sh: /init.sh: Permission denied", idle="")
+    (tier,) = recognition.tiers(logs)
+    keys = document.recognized(tier, logs, AssumedTable(no_bounds="no Sentinel"))
+    with pytest.raises(UsageError) as error:
+        document.require_deciders(tier, keys, Path("compose.yaml"), logs, [])
+    assert re.findall(r"\S+ logs: .*", str(error.value)) == ["s1 logs: sh: /init.sh: Permission denied"]
 
 
 def test_sentinels_are_never_the_subject() -> None:
