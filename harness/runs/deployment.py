@@ -179,7 +179,8 @@ class Deployment:
         """Make the servers' names resolve on all hosts, if they have resolvers.  Raises HostError, UsageError."""
         if names.has_resolvers(self._cluster):
             specs = self.installation.specs
-            self._injectors.expect_all(dict.fromkeys(specs, names.records(self._cluster, specs)), deadline_s)
+            requests = {host: names.records(self._cluster, specs, host) for host in specs}
+            self._injectors.expect_all(requests, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
         """Put all files on the hosts, and start servers and services in their order.  Candidates and spares wait.

@@ -97,6 +97,7 @@ class Container:
         working_dir: An absolute path in the container.
         hostname: What `hostname` prints in it.  Default: the name of its host.
         addresses: Its static IPv4 addresses.  Its host gets them, so they need a lab that is made for the run.
+        networks: The networks that it is on, each with its static IPv4 address there, or with "".
         volumes: What is mounted in it.
         healthcheck: Replaces the image's.
         ulimits: The soft and the hard limit, by a name such as `nofile`.
@@ -113,6 +114,7 @@ class Container:
     working_dir: str = ""
     hostname: str = ""
     addresses: Sequence[str] = ()
+    networks: Mapping[str, str] = field(default_factory=dict)
     volumes: Sequence[Volume] = ()
     healthcheck: HealthCheck | None = None
     ulimits: Mapping[str, tuple[int, int]] = field(default_factory=dict)

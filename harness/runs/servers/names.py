@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 from onethrone.harness import UsageError
 from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Node, ServerSpec
 from onethrone.nemesis.injector.network.names import NAME
 from onethrone.nemesis.injector.network.resolver import name_of
@@ -33,8 +34,14 @@ def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
     }
 
 
-def records(cluster: Cluster, servers: Mapping[str, ServerSpec]) -> Request:
-    """The request that gives a host's resolver all names and addresses.  Raises UsageError."""
+def _address_for(asker: Container | None, other: Container | None) -> str:
+    """As in Docker, the other's static address on a network that both are on, since it may listen only there."""
+    shared = [address for name, address in other.networks.items() if name in asker.networks] if asker and other else []
+    return next(filter(None, shared), "")
+
+
+def records(cluster: Cluster, servers: Mapping[str, ServerSpec], asker: str) -> Request:
+    """The request that gives the resolver of the host `asker` all names and addresses.  Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
         own = filter(None, (server.hostname, *server.aliases, server.container.hostname if server.container else ""))
@@ -43,4 +50,8 @@ def records(cluster: Cluster, servers: Mapping[str, ServerSpec]) -> Request:
                 remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."
                 raise UsageError(f"{name!r} cannot be a DNS name", where=host, remedy=remedy)
             names.setdefault(name, []).append(host)
-    return {"do": "names", "names": names, "addresses": {host: cluster.addresses[host][0] for host in servers}}
+    addresses = {
+        host: _address_for(servers[asker].container, server.container) or cluster.addresses[host][0]
+        for host, server in servers.items()
+    }
+    return {"do": "names", "names": names, "addresses": addresses}

@@ -227,6 +227,7 @@ def _container(model: Model, name: str, own: str, volumes: list[Volume], path: s
         working_dir=entry.working_dir,
         hostname=entry.hostname or own[:HOSTNAME_MAX],
         addresses=tuple(address for address in entry.addresses if ":" not in address),
+        networks={name: one.ipv4_address if one else "" for name, one in entry.networks.items()},
         volumes=tuple(volumes),
         healthcheck=_health_check(entry.healthcheck) if entry.healthcheck else None,
         ulimits={

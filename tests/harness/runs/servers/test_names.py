@@ -14,6 +14,7 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import names
 from onethrone.harness.systems import registry
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.lease import stores
 from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
@@ -60,12 +61,20 @@ def test_candidates_get_the_names_of_a_store_that_uses_them(store: str, endpoint
     assert created.environment(Node("n2", 2), 0)["ONETHRONE_STORE"] == endpoint
 
 
+def test_a_name_leads_to_the_static_address_on_a_network_that_the_asker_is_on() -> None:
+    server = system_on("etcd", cluster_of()).server("n1")
+    networks = {"n1": {"back": "10.1.0.5", "front": "10.2.0.5"}, "n2": {"front": ""}, "n3": {"other": ""}}
+    servers = {host: replace(server, container=Container(image="db", networks=own)) for host, own in networks.items()}
+    answers = [names.records(cluster_of(), servers, asker)["addresses"]["n1"] for asker in HOSTS]
+    assert answers == ["10.1.0.5", "10.2.0.5", "10.42.0.1"]
+
+
 def test_aliases_may_be_shared_but_must_be_dns_names() -> None:
     server = replace(system_on("etcd", cluster_of()).server("n1"), hostname="")
     servers = {"n1": replace(server, aliases=["DB", "db.", "one"]), "n2": replace(server, aliases=["db"])}
-    assert names.records(cluster_of(), servers)["names"] == {"db": ["n1", "n2"], "one": ["n1"]}
+    assert names.records(cluster_of(), servers, "n1")["names"] == {"db": ["n1", "n2"], "one": ["n1"]}
     with pytest.raises(UsageError, match="'a/b' cannot be a DNS name"):
-        names.records(cluster_of(), {"n1": replace(server, aliases=["a/b"])})
+        names.records(cluster_of(), {"n1": replace(server, aliases=["a/b"])}, "n1")
 
 
 @pytest.mark.lab

@@ -108,6 +108,7 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         working_dir="/srv",
         hostname="pg",
         addresses=("10.9.0.2",),
+        networks={"back": "10.9.0.2"},
         healthcheck=HealthCheck(test=("/bin/sh", "-c", "true"), interval_s=90, timeout_s=0.5),
         ulimits={"nofile": (10, 20), "nproc": (5, 5)},
         stop_signal="SIGINT",
