@@ -218,7 +218,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
     own.  With a `plan`, the hosts of its services may be among them.
     """
-    system = _with_services(plan, system) if plan else system
+    servers, system = system, _with_services(plan, system) if plan else system
     system_name, candidates = system.profile().name, system.profile().candidates
     uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
     by_address = f"{system_name} knows its servers by their addresses, not by names"
@@ -240,7 +240,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[CLIENTS.name] = _why_no_clients(system, name, plan or Plan())
-        own[RELEASES.name] = mixed.why_no_upgrade(system, name)
+        own[RELEASES.name] = mixed.why_no_upgrade(servers, name)
         own[MEMBERS.name] = why_no_membership(system, name)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **refused}
