@@ -69,7 +69,9 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the set `all`, which lists no kinds, has those that delay packets."""
-    hosts = SimpleNamespace(servers=["n1"], capabilities={"n1": {"netem": "its kernel has no netem", "delay-line": "too old"}})
+    hosts = SimpleNamespace(
+        servers=["n1"], capabilities={"n1": {"netem": "its kernel has no netem", "delay-line": "too old"}}
+    )
     monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)

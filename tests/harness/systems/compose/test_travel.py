@@ -170,7 +170,8 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     assert "does not include client.conf" in output
     assert not files_with(SECRET, tmp_path / "sent.zip")
     assert "thing.files/compose.yaml" in files_with("/app:nightly", tmp_path / "sent.zip")
-    assert "--password=" in succeeds("run", "--plan", run / "plan.toml", "--dry-run")
+    foreign = shutil.copytree(run, tmp_path / "foreign")
+    assert "--password=" in succeeds("run", "--plan", foreign / "plan.toml", "--dry-run")
 
 
 @pytest.mark.compose
