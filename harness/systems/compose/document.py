@@ -164,8 +164,8 @@ def checked_tier(
     others = {} if file.members else recognition.other_clusters(tier, logs, [] if file.system else servers)
     if others:
         choices = [_describe_choice(*cluster) for cluster in {str(tier): tier.members, **others}.items()]
-        silent = [names[0] for names in others.values() if not (logs[names[0]].role or names[0] in exited)]
-        choices += [f"{name} logs: {_sample(logs[name])}" for name in silent]
+        quiet = [names[0] for names in others.values() if not (logs[names[0]].role or names[0] in exited)]
+        choices += [f"{name} logs: {_sample(logs[name])}" for name in quiet]
         raise UsageError(
             "\n".join(["the file seems to have several clusters, and a run tests only one", *choices, *failures]),
             where=_shown(path),

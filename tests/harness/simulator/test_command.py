@@ -315,7 +315,7 @@ def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: py
         ("settings", {"sync_limit": 0}, "settings.sync_limit: from 1 to 1000, not 0"),
         ("settings", {"duration_s": 1e300}, "settings.duration_s: from 0 to 86400, not 1e+300"),
         ("settings", {"observers": -1}, "settings.observers: from 0 to 50, not -1"),
-        ("", {"servers": 1_000_000}, "servers: from 2 to 99, not 1000000"),
+        ("", {"servers": 1_000_000}, "servers: from 3 to 99, not 1000000"),
         ("", {"seed": -5}, "seed: from 0 to 2147483647, not -5"),
         ("parameters", {"branches": [[5, 1], [3, 1]]}, "parameters.branches: times rise from 0 on"),
         ("parameters", {"branches": [[-5, 1]]}, "parameters.branches: times rise from 0 on"),
