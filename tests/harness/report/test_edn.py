@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import re
 import subprocess
 import sys
@@ -226,13 +227,11 @@ def test_a_reader_who_has_seen_enough_is_no_broken_promise(run: Path) -> None:
         "--to",
         "edn",
     ]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        assert process.stderr is not None
-        process.stdout.read(1)
-        process.stdout.close()
-        assert process.stderr.read() == b""
-        assert process.wait(60) == 255
+    reader, writer = os.pipe()
+    os.close(reader)  # before the start, since the whole output may fit into the pipe
+    with open(writer, "wb") as pipe:
+        result = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, timeout=60, check=False)
+    assert (result.returncode, result.stderr) == (255, b"")
 
 
 def test_ops_are_let_go_as_they_come() -> None:
