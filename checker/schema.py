@@ -103,6 +103,8 @@ class Bounds(msgspec.Struct):
     """From a server's start to its first report."""
     detection_s: Bound | None = None
     """The shortest silence that can trip the system's failure detector."""
+    availability_s: Bound | None = None
+    """How long a healthy majority may refuse writes, if the system's own waits exceed `convergence_s`."""
     lost_writes: Count | None = None
     lost_writes_s: Bound | None = None
     """With `replication`, how many writes `durability` lets a run lose, and in how long a window.  If neither is

@@ -72,7 +72,7 @@ class Failure(NamedTuple):
 
 def bound_ns(run: RunOp) -> int:
     """Returns the bound of the promise."""
-    return run.convergence_ns + run.client_timeout_ns
+    return max(run.convergence_ns, round((run.bounds.availability_s or 0) * 1e9)) + run.client_timeout_ns
 
 
 def recent_ns(run: RunOp) -> int:

@@ -59,6 +59,8 @@ def run_value(
     }
     claimed = [c.promise for c in profile.claims if catalog.is_opt_in(c.promise) and c.promise not in reported]
     timing = {"boot_s": profile.timing.boot_bound_s, "detection_s": profile.timing.silence_s}
+    if profile.timing.availability_s > bounded["convergence_s"].bound_s and "convergence_s" not in overrides:
+        timing["availability_s"] = profile.timing.availability_s
     return {
         "schema": SCHEMA,
         "name": name,

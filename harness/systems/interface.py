@@ -269,6 +269,8 @@ class Timing:
             for that after a burst.
         boot_bound_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer in
             reach.  A run in which a server takes longer is not valid.
+        availability_s: How long a healthy majority may refuse writes by design, if that can exceed the bound of
+            `convergence`.
         restart_s: From a cold start of all servers until clients can write.  A test's rolling restart leaves
             time for that.
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
@@ -286,6 +288,7 @@ class Timing:
     run_s: float = RUN_S
     lookups: LookupTimes = field(default_factory=LookupTimes)
     snapshot_writes: int = 0
+    availability_s: float = 0.0
 
     @property
     def silence_s(self) -> float:

@@ -141,6 +141,7 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
         claims=_weakest([profile.claims for profile in profiles]),
         timing=dataclasses.replace(
             profiles[0].timing,
+            availability_s=max(profile.timing.availability_s for profile in profiles),
             boot_bound_s=max(profile.timing.boot_bound_s for profile in profiles),
             lookups=longest_lookups(profile.timing.lookups for profile in profiles),
             detection_s=min(profile.timing.silence_s for profile in profiles),

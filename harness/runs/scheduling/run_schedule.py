@@ -601,7 +601,8 @@ def _with_own_bounds(fast: dict[str, Any], own: dict[str, Any], factor: float) -
     """The op `run` of a fast run, from its values at both speeds.  The user's own bounds judge it."""
     names = ("convergence_s", "stepping_down_s")
     fast_bounds = {name: fast["bounds"][name] for name in names}
-    bounds = fast["bounds"] | {name: max(fast["bounds"][name], own["bounds"][name]) for name in (*names, "boot_s")}
+    longer = [name for name in (*names, "boot_s", "availability_s") if name in own["bounds"]]
+    bounds = fast["bounds"] | {name: max(fast["bounds"].get(name, 0), own["bounds"][name]) for name in longer}
     if lease := fast.get("lease"):
         fast_bounds["takeover_s"] = lease["takeover_s"]
         fast = fast | {"lease": lease | {"takeover_s": max(lease["takeover_s"], own["lease"]["takeover_s"])}}

@@ -5,6 +5,10 @@ after 1 to 2 election time-outs of silence, and two that campaign together may s
 row have a probability of less than one in a thousand, so the bound of `convergence` is the two time-outs in which a
 leader is missed, and four rounds of two.  A leader without a quorum notices within two time-outs (etcd's CheckQuorum).
 
+A server that has started serves no client until it has published its name through Raft.  If a change of leaders
+drops that proposal, it tries again after 5 s and two time-outs, however short those are.  So a majority may refuse
+writes for that long, and for one election.
+
 Without pre-vote, which is on by default only from 3.5, a server that was cut off comes back with a higher term and
 deposes a healthy leader.  That is one more election, and breaks no promise.
 """
@@ -129,6 +133,7 @@ class Etcd:
                 detect_s=2 * election_s,
                 detection_s=election_s,
                 boot_bound_s=BOOT_BOUND_S,
+                availability_s=6 * election_s + 5,
                 lookups=UNCACHED,
                 run_s=run_length_s(claims, 2 * election_s),
                 snapshot_writes=kept_entries if thresholds.are_known(settings) and not self._members else 0,

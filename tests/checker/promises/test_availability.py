@@ -87,6 +87,13 @@ def test_the_bound_includes_the_timeout_of_the_clients(until_s: float, status: s
     assert outcome(story, tmp_path) == (status, [])
 
 
+@pytest.mark.parametrize(("availability_s", "status"), [(8.5, "valid"), (5, "invalid")])
+def test_the_bound_includes_the_waits_of_the_system(availability_s: float, status: str, tmp_path: Path) -> None:
+    """As when etcd has restarted, and publishes its name a second time."""
+    story = refusing(bounds={"convergence_s": 3.2, "stepping_down_s": 3, "availability_s": availability_s})
+    assert outcome(story, tmp_path)[0] == status
+
+
 def test_a_connection_that_fails_is_a_try(tmp_path: Path) -> None:
     story = serving((10, 20))
     for at in range(11, 20):

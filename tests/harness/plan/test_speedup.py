@@ -48,7 +48,8 @@ def test_the_servers_get_divided_timeouts_and_the_plan_keeps_the_users() -> None
 def test_a_bound_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
     plan = planned(speedup=10)
     fast = run_op(plan)
-    assert fast["bounds"] == {"convergence_s": 11, "stepping_down_s": 3, "boot_s": 30, "detection_s": 0.1}
+    own = {"convergence_s": 11, "stepping_down_s": 3, "boot_s": 30}
+    assert fast["bounds"] == own | {"detection_s": 0.1, "availability_s": pytest.approx(5.6)}
     assert (fast["speedup"], fast["fast_bounds"]) == (10, {"convergence_s": 4.7, "stepping_down_s": 1.2})
     assert fast["why"] == run_op(planned())["why"]
     assert fast["client_timeout_s"] == 1
