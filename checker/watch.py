@@ -215,7 +215,9 @@ class ConvergenceWatch(Watch):
             return BOUND if duties or boots or is_changing else CONVERGED
         is_claimed = "convergence" not in run.unjudged
         quiet_ns = now_ns - max([live.step_at, *map(_booted_at, groups)])
-        if quiet_ns >= round(PAST_BOUND * (run if is_claimed else run.at_fast_bounds()).convergence_ns):
+        bounds = run if is_claimed else run.at_fast_bounds()
+        bound_ns = max(convergence.bound_ns(bounds, certain_majority(group).at(LAST)) for group in groups or [table])
+        if quiet_ns >= round(PAST_BOUND * bound_ns):
             self._stayed_leaderless = True
             return BOUND
         may_rest = not is_claimed and quiet_ns >= UNCLAIMED * self._detect_ns and self._may_rest_leaderless(table)

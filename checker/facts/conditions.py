@@ -72,6 +72,8 @@ class Majority(NamedTuple):
     """Those that are healthy and connected, if they are enough."""
     is_read_only: bool = False
     """Whether the primary may lack the replicas that it needs to acknowledge a write."""
+    is_ruled_out: bool = False
+    """Whether the primary is offline, and the settings allow no failover."""
 
     @property
     def is_gray(self) -> bool:
@@ -282,7 +284,10 @@ class PrimaryConditions(Conditions):
             self.settings.ineligible if required and self.settings.synchronous else ()
         )
         is_read_only = len(hosts - no_standbys) <= required or bool(required and gray) or may_hang
-        return Majority(hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only)
+        is_ruled_out = self.lacks_candidates or self.lacks_deciders
+        return Majority(
+            hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only, is_ruled_out
+        )
 
     @cached_property
     def _deciding(self) -> Hosts:

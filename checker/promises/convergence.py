@@ -17,6 +17,7 @@ The rules:
 2.  A *brief* leadership only stops the clock.  It ends within the time of failure detection, with no write
     acknowledged, and neither a fault nor the end of the run cut it short.
 3.  A run is valid only if each server booted within `boot_s`, and the majority converged in both recovery phases.
+4.  Where the settings rule out a failover, no retry can succeed.  The bound then covers only a first attempt.
 
 The waits beside something gray belong to `gray-failures`.
 """
@@ -44,6 +45,7 @@ from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Bound, Promise, ViolationType, by_number
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, Measurement, Wait, measure
 from onethrone.checker.wording import Phrases, PromiseSummary
 
@@ -52,6 +54,8 @@ RECOVERY_PHASES: Final = {
     "everyone": "the run never showed full recovery (all voters with one leader after all faults ended)",
 }
 """The two phases that end a run, each with the reason to give if no convergence was seen in it."""
+FIRST_ATTEMPT_NS: Final = 30_000_000_000
+"""Time for a first attempt at a failover, after the loss was noticed.  It would show that a setting was misread."""
 
 
 def check(table: Table) -> Result:
@@ -117,14 +121,21 @@ def mild_duties(table: Table) -> list[Duty]:
 
 def _harsh_duties(table: Table, faults: View) -> Iterator[Duty]:
     for since, until, majority in expected_majority(table, faults).within(table.started_at, table.stopping_at):
-        if majority and until - since > table.run.convergence_ns:
+        if majority and until - since > bound_ns(table.run, majority):
             yield _duty(table, majority, since, until, faults, "sure")
 
 
 def _duty(table: Table, majority: Majority, since: int, until: int, faults: View, roles: View) -> Duty:
     led = converged(table, faults, roles).within(since, until)
     brief = Intervals(span for span in led if since < span[0] and span[1] < until and _is_brief(table, roles, *span))
-    return Duty(majority.hosts, since, until, table.run.convergence_ns, led - brief, brief)
+    return Duty(majority.hosts, since, until, bound_ns(table.run, majority), led - brief, brief)
+
+
+def bound_ns(run: RunOp, majority: Majority | None) -> int:
+    """Returns for how long this majority may have no leader, by rule 4."""
+    if majority and majority.is_ruled_out:
+        return min(run.convergence_ns, 2 * run.detection_ns + FIRST_ATTEMPT_NS)
+    return run.convergence_ns
 
 
 def _is_brief(table: Table, view: View, since: int, until: int) -> bool:

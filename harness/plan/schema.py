@@ -197,8 +197,8 @@ def time_limit_s(plan: Plan, system: System) -> float:
     if plan.time.limit_s:
         return plan.time.limit_s
     profile = system.profile()
-    if profile.replication:
-        return max(profile.timing.run_s if plan.time.speedup == 1 else 0.0, storm.primary_s(profile.timing.detect_s))
+    if profile.replication:  # its bound allows for rare retries, and can be far longer than any usual failover
+        return storm.primary_s(profile.timing.detect_s)
     if plan.time.speedup == 1 or profile.lease:  # whose default counts in leases
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from onethrone.checker.facts.loading import load
-from onethrone.checker.watch import CONVERGED, ConvergenceWatch
+from onethrone.checker.watch import BOUND, CONVERGED, ConvergenceWatch
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import elections_of
-from tests.checker.primary_story import LOCK, PrimaryStory
+from tests.checker.primary_story import BOUNDS, LOCK, PrimaryStory
 from tests.checker.story import cut
 
 DUE, NOT_DUE = ["convergence"], list[str]()
@@ -273,15 +273,31 @@ def test_a_report_blames_no_replica_for_the_fall_of_a_primary(effects: Any, caus
     assert [election.cause for election in elections_of(Timeline.of(ops), load(ops))] == ["start", cause]
 
 
-def converges_at(story: PrimaryStory, since: int) -> int:
+def converges_at(story: PrimaryStory, since: int, expected: str = CONVERGED) -> int:
     watch, ops = ConvergenceWatch(detect_s=1), story.ops
     for second in range(since, 60):
         watch.feed([op for op in ops if op.time <= second * 10**9])
         ops = [op for op in ops if op.time > second * 10**9]
         if outcome := watch.outcome(second * 10**9):
-            assert outcome == CONVERGED
+            assert outcome == expected
             return second
     raise AssertionError("the wait never ended")
+
+
+@pytest.mark.parametrize(
+    ("replication", "broken"), [({"quorum": 4}, DUE), ({"ineligible": ["n2"]}, DUE), ({"quorum": 3}, NOT_DUE)]
+)
+def test_a_failover_that_is_ruled_out_needs_no_long_bound_for_retries(
+    replication: dict[str, Any], broken: list[str], tmp_path: Path
+) -> None:
+    story = PrimaryStory(run={"bounds": BOUNDS | {"convergence_s": 800}}, **replication)
+    story.kill("n1", 10)
+    if broken:
+        assert converges_at(story, 11, BOUND) == 53
+    else:
+        with pytest.raises(AssertionError, match="never ended"):
+            converges_at(story, 11, BOUND)
+    assert story.finish().check(tmp_path).broken == broken
 
 
 def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_bound() -> None:
