@@ -249,13 +249,13 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             **{name: round(getattr(self, name) * scale, 9) for name in times},
         )
 
-    def missing_roles(self, stores: int, candidates: int, deciders: int = 0) -> list[Mistake]:
+    def missing_roles(self, stores: int, candidates: int, deciders: int = 0, are_store: bool = True) -> list[Mistake]:
         """A mistake for each target or shape that needs a store, candidates or deciders, where there are none."""
         found = []
         for fault in self.faults:
             for key, word in (*(("targets", name) for name in _names(fault)), ("shape", fault.shape)):
-                if deciders and word == STORE_LEADER:
-                    message = f"{word} is not known, since the logs of services are not read; use voter, or a name"
+                if deciders and not are_store and word == STORE_LEADER:
+                    message = f"{word} needs a store, and Sentinels have no standing leader; use sentinel, or a name"
                     found.append(Mistake(fault.id, key, message))
                 elif not candidates and word in LEASE_TARGETS:
                     message = f"{word} needs candidates for a lease, and this system has none"

@@ -57,7 +57,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     `waiting` are the other candidates that run and are not paused, first the one that has waited the longest.
 
     `services` are the hosts beside the members, less those whose job is done.  `deciders` are those of them, or of the
-    members, that decide the failover of a primary.
+    members, that decide the failover of a primary.  `leading_decider` leads them, if they are a store.
     """
 
     servers: tuple[str, ...]
@@ -80,6 +80,12 @@ class ClusterView(msgspec.Struct, frozen=True):
     removed: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     deciders: tuple[str, ...] = ()
+    leading_decider: str | None = None
+
+    @property
+    def store_leader(self) -> str | None:
+        """The leader of the store, beside a primary or under a lease."""
+        return self.leading_decider if self.deciders else self.leader
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -113,9 +119,9 @@ NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
 ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
 SENTINEL, SENTINELS = "sentinel", "sentinels"
-LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE_LEADER)
+LEASE_TARGETS = (ACTING, WAITING, "candidates")
 """The targets that mean nothing without a lease."""
-STORE_TARGETS = (STORE, SENTINEL, SENTINELS)
+STORE_TARGETS = (STORE, STORE_LEADER, SENTINEL, SENTINELS)
 """The targets that mean nothing without the store of a lease, or deciders."""
 _WITH_MEMBERS = ("majority-with-leader", "majority-without-leader")
 """The targets that mean deciders, and members as well."""
@@ -127,7 +133,7 @@ _VIEW_FIELDS = {
     "elected": "elected",
     REPORTER: "reporter",
     ACTING: "holder",
-    STORE_LEADER: "leader",
+    STORE_LEADER: "store_leader",
 }
 """Targets that mean one specific server, and the field of the view that says which."""
 
@@ -229,7 +235,7 @@ def role_of(target: str) -> str:
     """Whom a target hits where there is a lease or deciders: `CANDIDATE`, `STORE`, or "" for any member."""
     if target in (ACTING, WAITING, "candidates") or target in WITH_A_LEASE:
         return CANDIDATE
-    is_store = target in (*STORE_TARGETS, STORE_LEADER, "voter", "minority") or target.startswith("majority")
+    is_store = target in (*STORE_TARGETS, "voter", "minority") or target.startswith("majority")
     return STORE if is_store else ""
 
 
@@ -401,7 +407,7 @@ def sentinels(view: ClusterView, candidates: Sequence[str], rng: random.Random) 
 
 def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The leader of the store, or its only server."""
-    return leader(view, candidates, rng)
+    return leader(msgspec.structs.replace(view, leader=view.store_leader), candidates, rng)
 
 
 def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:

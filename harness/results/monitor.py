@@ -74,6 +74,7 @@ class ClusterMonitor:
         """Set by the nemesis."""
         self.services: tuple[str, ...] = ()
         self.deciders: tuple[str, ...] = ()
+        self.leading_decider: str | None = None
         """Both as in `ClusterView`."""
 
     def report(
@@ -238,6 +239,7 @@ class ClusterMonitor:
                 removed=self.members.removed(),
                 services=self.services,
                 deciders=self.deciders,
+                leading_decider=self.leading_decider,
             )
             return self._with_candidates(view) if self.candidates else view
 

@@ -40,6 +40,7 @@ from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, Intake
 from onethrone.harness.runs.servers.server_files import ServerFiles
 from onethrone.harness.runs.servers.startup import StartOrder
 from onethrone.harness.runs.servers.status_poller import StatusPoller
+from onethrone.harness.runs.servers.store_leader import STORE_LOG, StoreLeader
 from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
@@ -102,6 +103,8 @@ class Deployment:
             on_event=self._on_event,
         )
         self.intake = Intake(installation.servers, run, directory, self._injectors, monitor)
+        has_store = run.replication is not None and run.replication.holds_lock
+        self._store = StoreLeader(host for host in run.deciders if has_store and host in run.services)
         self.files = ServerFiles(cluster, installation, self._injectors, self.intake, monitor)
         checked = [host for host, release in installation.release_on.items() if installation.health(host, release)]
         self.order = StartOrder(installation.specs, cluster.services, checked, monitor, self.files.output)
@@ -269,6 +272,9 @@ class Deployment:
             self._injectors[host].tail(EVENTS, self.intake.log_path(host))
             if heartbeat := server.heartbeat:
                 self._injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
+        for host in self._store.hosts:
+            path = self.installation.specs[host].parser().path
+            self._injectors[host].tail(STORE_LOG, f"{self.installation.directory}/{path}")
 
     def init(self, within_s: float) -> None:
         """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
@@ -365,6 +371,10 @@ class Deployment:
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         if stream == HEARTBEATS:
             self._monitor.saw_act(host)
+        elif stream == STORE_LOG:
+            for line in (line for line in lines if isinstance(line, str)):
+                self._store.feed(host, line)
+            self._monitor.leading_decider = self._store.leader
         else:
             self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
 

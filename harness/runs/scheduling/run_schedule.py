@@ -378,7 +378,8 @@ def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistak
     """A mistake for each target or shape that needs a role which no host of the plan has."""
     roles = roles_of(plan, system)
     deciders = len(roles.deciders or (roles.services if system.profile().provisional else ()))  # a first boot knows
-    return schedule.missing_roles(len(roles.servers) - len(roles.candidates), len(roles.candidates), deciders)
+    stores, replication = len(roles.servers) - len(roles.candidates), system.profile().replication
+    return schedule.missing_roles(stores, len(roles.candidates), deciders, not replication or replication.holds_lock)
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import random
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from onethrone import Cluster
 from onethrone.checker.history import read
+from onethrone.harness.runs.servers.store_leader import StoreLeader
+from onethrone.nemesis.targets import ClusterView, pick
 from tests.support import images
 from tests.support.lab_runs import assert_valid_unless_starved, doubts, faults, latest_run, onethrone
 from tests.support.outputs import command
@@ -21,7 +25,6 @@ TOY = ROOT / "tests/toys/primary.toml"
     ("fault", "problem"),
     [
         ({"kind": "kill", "targets": "lock4"}, "a target may also be a name: lock1, lock2, lock3, proxy"),
-        ({"kind": "kill", "targets": "store-leader"}, "store-leader is not known"),
         ({"kind": "new-address", "targets": "proxy"}, "can only hit a server, not a service"),
         ({"kind": "kill", "targets": "leader", "when": {"event": "elected", "server": "voter"}}, "only servers report"),
     ],
@@ -32,6 +35,36 @@ def test_what_no_service_can_have_is_refused(
     (schedule := tmp_path / "schedule.json").write_text(json.dumps({"faults": [fault]}))
     code, _, errors = command(capsys, "run", "--system", TOY, "--hosts", "lab:2", "--schedule", schedule, "--dry-run")
     assert (code, problem in errors) == (254, True), errors
+
+
+@pytest.mark.parametrize(
+    ("system", "problem"),
+    [(str(TOY), ""), ("redis-sentinel", "no standing leader"), ("redis-sentinel/via=sentinal", "via: needs Sentinel")],
+    ids=["store", "sentinels", "via"],
+)
+def test_a_store_has_a_leader_and_sentinels_have_none(
+    system: str, problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (schedule := tmp_path / "schedule.toml").write_text(
+        'fault = [{ kind = "kill", targets = "store-leader", for = "1s" }]'
+    )
+    code, _, errors = command(
+        capsys, "run", "--system", system, "--hosts", "lab:2", "--schedule", schedule, "--dry-run"
+    )
+    assert (code, problem in errors) == (254 if problem else 0, True), errors
+
+
+def test_the_stores_leader_is_the_last_one_to_log_that_it_leads() -> None:
+    store, view = StoreLeader(["e1", "e2"]), ClusterView(("n1",), "n1", services=("e1", "e2"), deciders=("e1", "e2"))
+    for host, change, leader in [
+        ("e1", "a1a1a1a1a1a1a1a1 became leader at term 2", "e1"),
+        ("e2", "b2b2b2b2b2b2b2b2 became follower at term 2", "e1"),
+        ("e2", "b2b2b2b2b2b2b2b2 became leader at term 3", "e2"),
+        ("e1", "a1a1a1a1a1a1a1a1 became follower at term 3", "e2"),
+    ]:
+        store.feed(host, f"raft2031/03/04 10:00:00 INFO: {change}")
+        chosen = pick("store-leader", replace(view, leading_decider=store.leader), random.Random(0))
+        assert chosen == ((leader,), "store-leader")
 
 
 @pytest.mark.lab
