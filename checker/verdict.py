@@ -295,8 +295,10 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
     reasons = list(vacuity.reasons(table, results))
     results |= custom.judge(promises or {}, ops, table)
     judged = [result for result in results.values() if result.decides]
-    # A server that died is often the cause of the other reasons, so the summary begins with it.
-    reasons = sorted([*reasons, *_reasons_of(judged)], key=lambda reason: reason.promise != "no-crash")
+    # A server that died is often the cause of the other reasons, so the summary begins with it, unless we killed it.
+    reasons = sorted(
+        [*reasons, *_reasons_of(judged)], key=lambda one: (one.code != "disturbed", one.promise != "no-crash")
+    )
     valid = combine(result.valid for result in judged)
     is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_JUDGED])  # else this advice misleads
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:

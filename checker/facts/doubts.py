@@ -41,6 +41,8 @@ def defects(table: Table) -> list[Doubt]:
             found.append(Doubt(Reason("hindered", why, (host,)), ("wait",), hosts=frozenset([host])))
     for host, why in table.end.disturbed.items() if table.end else ():
         since = next((_affects_from(table, fault.ops[0]) for fault in table.faults if fault.f == "clock"), -FOREVER)
+        if any(not op.value.asked and op.time < since for op in table.by_host("stopped")[host]):
+            since = -FOREVER  # that may be the instrument's doing, which was then no clock
         found.append(Doubt(Reason("disturbed", why, (host,)), ALL_PROOFS, since))
     return found
 

@@ -100,7 +100,7 @@ from onethrone.harness.runs.servers.releases import Release, Releases, check_cla
 from onethrone.harness.runs.servers.startup import SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
-from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts
+from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts, printable
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.custom import CustomOperations
@@ -751,6 +751,8 @@ class Phases:
         self.refuse_unrunnable()
         unreadable, incomplete = self.unreadable_logs(), self.deployment.files.log_problems()
         silent, hints = self.monitor.silent(self.servers), self.deployment.order.hints()
+        errors = sorted(self.deployment.intake.last_errors.items())
+        hints = [*(f"{host} has logged: {printable(line)[:300]}" for host, line in errors), *hints]
         remedy += "".join(f"\n  {problem}" for problem in [*by_hosts(incomplete).splitlines(), *hints])
         # The servers hold the ports that are to be tried.
         self.begin_shutdown()

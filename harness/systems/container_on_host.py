@@ -3,6 +3,7 @@
     python3 container_on_host.py run [ARGV]      starts the container, and ends as its process 1 does
     python3 container_on_host.py exec ARGV       runs a command in it, like `docker exec`
     python3 container_on_host.py follow ...      prints a log file that it writes, like `tail -F`
+    python3 container_on_host.py relay           copies its output to the log, like `cat`
 
 The model.  A container has its own files, processes and hostname, and the network of its host.  Its processes descend
 from this program, the *launcher*, so faults find them like those of any server
@@ -20,6 +21,7 @@ The rules:
 2.  The image is not trusted.  Its links are resolved inside it, and its devices do not work.
 3.  The container's output is a pipe, as in Docker, or `echo > /dev/stdout` would empty the log.  No fault reaches the
     process that empties the pipe.  A terminal is passed on as it is.  What would exceed LOG_BYTES_MAX is dropped.
+    Long before that, a `Flood` is thinned out, so that a server which logs in a loop does not get there.
 4.  A program that the image lacks gives the status 127, or 126.  Any other failure to start is ours.
 5.  A command of `exec` dies with its caller, and with the container.
 """
@@ -58,6 +60,11 @@ FILE_BYTES_MAX = 16 << 20
 """Maximum number of bytes that are read of one of the image's files."""
 LOG_BYTES_MAX = 260 << 20
 """A little more than the size at which a server is killed (`commands_on_host.LOG_MAX`).  Nothing kills a service."""
+FLOOD_BYTES = 8 << 20
+"""The size from which a log loses the lines that repeat too often."""
+REPEATS_MAX, REPEATS_PERIOD_S = 500, 10.0
+"""Maximum number of lines that differ only in their digits, in a period of this many seconds."""
+CHUNK_BYTES = 1 << 16
 FOLLOW_PERIOD_S = 0.02
 PREDECESSOR_S = 20.0
 """Maximum seconds to wait for the end of the container's last start."""
@@ -408,8 +415,8 @@ class Launcher:
             return 0
         reading, writing = os.pipe()
         os.fchmod(writing, 0o666)  # for whichever user opens /dev/stdout again
-        script = f"exec 2>/dev/null; ulimit -f {LOG_BYTES_MAX // 512}; trap '' XFSZ; cat || exec cat >/dev/null"
-        relay = _spawn(["sh", "-c", script], {0: reading, 1: numbers[0]}, is_helper=True)
+        argv = [sys.executable, "-BIS", os.path.abspath(__file__), "relay"]
+        relay = _spawn(argv, {0: reading, 1: numbers[0]}, is_helper=True)
         os.close(reading)
         self._streams = dict.fromkeys(numbers, writing)
         self._report(relay=_identity(relay))
@@ -633,8 +640,48 @@ def follow(base: str, argv: Sequence[str]) -> int:
         time.sleep(FOLLOW_PERIOD_S)
 
 
+class Flood:
+    """Leaves out the lines that repeat too often.  A rare line, such as a change of role, always passes."""
+
+    def __init__(self) -> None:
+        self._partial = b""
+        self._counts: dict[bytes, int] = {}
+        self._until = 0.0
+
+    def thinned(self, chunk: bytes) -> bytes:
+        """The whole lines that are kept.  An empty chunk ends the output."""
+        if time.monotonic() > self._until:
+            self._counts, self._until = {}, time.monotonic() + REPEATS_PERIOD_S
+        *lines, self._partial = (self._partial + chunk).split(b"\n")
+        kept = []
+        for line in lines:
+            shape = line.translate(None, b"0123456789")
+            count = self._counts[shape] = self._counts.get(shape, 0) + 1
+            if count <= REPEATS_MAX:
+                kept.append(line + b"\n")
+            if count == REPEATS_MAX:
+                kept.append(b"(Onethrone leaves out lines like the last one for up to %d s)\n" % REPEATS_PERIOD_S)
+        if not chunk or len(self._partial) > CHUNK_BYTES:
+            kept.append(self._partial)
+            self._partial = b""
+        return b"".join(kept)
+
+
+def copy_output(base: str, argv: Sequence[str]) -> int:
+    """Rule 3.  It empties the pipe even if the log cannot be written."""
+    flood, is_open = Flood(), True
+    while is_open:
+        chunk, size = os.read(0, CHUNK_BYTES), os.fstat(1).st_size
+        is_open = bool(chunk)
+        chunk = (flood.thinned(chunk) if size > FLOOD_BYTES else chunk)[: max(0, LOG_BYTES_MAX - size)]
+        with contextlib.suppress(OSError):
+            while chunk:
+                chunk = chunk[os.write(1, chunk) :]
+    return 0
+
+
 def main(base: str, verb: str, *argv: str) -> NoReturn:
-    status = {"run": run, "exec": execute, "follow": follow}[verb](base, argv)
+    status = {"run": run, "exec": execute, "follow": follow, "relay": copy_output}[verb](base, argv)
     sys.stderr.flush()
     if status < 0:  # die of the same signal
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

@@ -222,12 +222,14 @@ class ReportedError:
             mismatch", which reports turn into "3 digest mismatches".
         line: The line as the server wrote it.  Truncate it if it may be long.
         count: How many times it occurred.
+        is_ours: Whether it says that Onethrone itself killed the server.  Only then does it make the run unknown.
     """
 
     at: HostTime | None
     signature: str
     line: str
     count: int = 1
+    is_ours: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -129,6 +129,10 @@ class Intake:
         """By kind, why a host has left it out for the program that it found running."""
         self.disturbed: dict[str, str] = {}
         """By host, how an instrument of ours has changed what its server does."""
+        self.last_errors: dict[str, str] = {}
+        """By host, the last error that its server has reported."""
+        self._killed: set[str] = set()
+        """The hosts whose servers have died of a limit of ours."""
         self.refusal: UsageError | None = None
         """The first sign that no run of this program can be judged, such as buffered output."""
         self.shutdown_ns: int | None = None
@@ -250,6 +254,11 @@ class Intake:
         if isinstance(report, StoredState):
             return "stored", report.value(self.sid_by_identity), HostTime()
         if isinstance(report, ReportedError):
+            self.last_errors[host] = report.line
+            if report.is_ours:
+                self._killed.add(host)
+                self.disturbed[host] = f"we killed the server on {host}, because {report.line}; make it log less"
+                self._monitor.log(self.disturbed[host])
             value = {"signature": report.signature, "line": report.line}
             return "a reported error without a time" if report.at is None else ("complaint", value, report.at)
         if isinstance(report, StateReport):
@@ -336,7 +345,7 @@ class Intake:
             self.fail(host, f"the event {name!r} of its injector is not in the history: {reason}")
         elif name == "child-exited":
             self._monitor.log(f"{host}: a child of its server {msgspec.convert(value, Stopped).describe()}")
-        elif name == "stopped" and not value.get("asked") and host not in self._run.candidates:
+        elif name == "stopped" and not value.get("asked") and host not in (*self._run.candidates, *self._killed):
             stopped = msgspec.convert(value, Stopped)
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             design = "; it is started again, as its system declares" if stopped.permitted_by else words

@@ -423,7 +423,7 @@ def supervise(server: subprocess.Popen[bytes]) -> None:
             server.wait(LOG_PERIOD_S)
         reap_daemons(server)
         if os.fstat(1).st_size > LOG_MAX:
-            log_event(ended=f"the server's log, including the answers to polls, is over {LOG_MAX >> 20} MB")
+            log_event(ended=f"its log, including the answers to polls, is over our limit of {LOG_MAX >> 20} MB")
             server.kill()
             server.wait()
 

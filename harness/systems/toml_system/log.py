@@ -221,7 +221,7 @@ class PatternLogParser:
         elif "ready" in event and not self._started:  # for an attached server it is repeated
             yield from self._start(WHEN_READ)
         elif "ended" in event:
-            yield ReportedError(WHEN_READ, event["ended"], event["ended"])
+            yield ReportedError(WHEN_READ, event["ended"], event["ended"], is_ours=True)
         self._all_named |= event.get("tick_s", 0) >= TICKS_S[-1]
         if event.keys() & {"started", "ready", "tick_s"}:
             yield from self._changes(WHEN_READ)

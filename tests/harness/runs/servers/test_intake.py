@@ -40,6 +40,7 @@ from onethrone.harness.systems.reports import HostTime, ProcessStarted, ServerRe
 from onethrone.nemesis.faults import When
 from onethrone.nemesis.injector.daemon import timestamps
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
+from tests.support.paths import ROOT
 
 HOSTS = ("n1", "n2", "n3")
 
@@ -94,7 +95,7 @@ class LocalHosts:
             "streams": streams,
             "reason": "; ".join(self.intake.errors) or None,
         }
-        self.record.note("controller", "info", "end", result)
+        self.record.note("controller", "info", "end", result | self.intake.end_fields())
         self.record.close()
         self.ended = True
         return check(self.folder / "history.jsonl")
@@ -527,3 +528,14 @@ def test_a_snapshot_counts_once_the_cluster_has_formed(tmp_path: Path) -> None:
         hosts.listen()
         hosts.intake.has_formed = True
     assert (hosts.end().snapshots, [op.process for op in hosts.ops("snapshot")]) == (1, ["n2"])
+
+
+def test_the_verdict_says_that_our_limit_on_a_log_killed_the_server(tmp_path: Path) -> None:
+    hosts = LocalHosts(tmp_path, str(ROOT / "tests/journeys/usurper.toml"))
+    hosts.write("n1", b'onethrone> {"started": 1, "held": false}\n', b'onethrone> {"ended": "its log is too long"}\n')
+    hosts.listen()
+    hosts.injector("n1").clock.add_message(now := NOW(), now)
+    hosts.intake.on_event("n1", {"event": "stopped", "host_time": now, "code": 137, "asked": False})
+    verdict = hosts.end()
+    assert (verdict.valid, verdict.violations) == ("unknown", [])
+    assert "we killed the server on n1, because its log is too long" in verdict.headline

@@ -126,6 +126,19 @@ def test_a_flood_of_output_is_dropped_and_the_container_goes_on(tmp_path: Path) 
     assert log.stat().st_size == container_on_host.LOG_BYTES_MAX
 
 
+def test_a_long_log_loses_the_lines_of_a_loop_and_keeps_the_rare_ones(tmp_path: Path) -> None:
+    thing, loop = installed(tmp_path), "seq 20000 | sed 's/^/try /'"
+    script = f"{loop}; echo leading; {loop}; printf end"
+    (log := thing.folder / "server.log").touch()
+    assert thing.start("sh", "-c", script).wait(DEADLINE_S) == 0
+    assert log.read_bytes().count(b"try ") == 40000
+    os.truncate(log, container_on_host.FLOOD_BYTES + 1)
+    assert thing.start("sh", "-c", script).wait(DEADLINE_S) == 0
+    added = log.read_bytes()[container_on_host.FLOOD_BYTES + 1 :]
+    assert container_on_host.REPEATS_MAX <= added.count(b"try ") < 5000
+    assert (b"\nleading\n" in added, b"leaves out lines" in added, added.endswith(b"\nend")) == (True, True, True)
+
+
 def test_no_link_leads_the_host_out_of_the_working_directory(tmp_path: Path) -> None:
     thing, victim = installed(tmp_path), tmp_path / "victim"
     (data := thing.folder / "data").mkdir()

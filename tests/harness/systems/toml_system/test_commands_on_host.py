@@ -126,7 +126,7 @@ def test_a_server_that_prints_without_end_is_killed() -> None:
         assert server.process.wait(30) == 128 + signal.SIGKILL
         with (server.folder / "server.log").open("rb") as log:
             log.seek(-200, os.SEEK_END)
-            assert b"including the answers to polls, is over 256 MB" in log.read()
+            assert b"including the answers to polls, is over our limit of 256 MB" in log.read()
 
 
 def test_clients_write_and_read_with_commands(python: str) -> None:
