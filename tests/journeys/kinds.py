@@ -87,6 +87,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "lease": partial(unpack, "lease"),
     "lease, untrusted": partial(unpack, "lease"),
     "primary": partial(unpack, "primary"),
+    "primary with Sentinels": partial(unpack, "sentinel"),
     "live cluster": partial(unpack, "live-cluster"),
     "attached": attached,
     "attached, untrusted": attached,

@@ -180,6 +180,11 @@ def primary() -> None:
     _run("--system patroni/stores=1 --max-lost-writes 0 --seed 1 --time-limit 180", 1)
 
 
+def sentinel() -> None:
+    """Redis with Sentinel.  Its primary is cut off, and takes writes that are then lost."""
+    _run("--system redis-sentinel --max-lost-writes 0 --seed 1", 1)
+
+
 def live_cluster() -> None:
     """A test's faults, with a note and an operation of its own."""
     Path("plan.toml").write_text(FEW_WRITES + FAST_SERVER)
@@ -238,6 +243,7 @@ RECORDINGS = {
         compose_file,
         lease,
         primary,
+        sentinel,
         live_cluster,
         attached,
         campaign,

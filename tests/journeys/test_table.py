@@ -185,7 +185,12 @@ COLUMNS = {
     "bisect": Column("bisect RUN --versions RELEASES --runs 1 --json", tries_both_releases),
 }
 
-RELEASES = {"primary": "4.0.4,4.1.5", "many groups": "2.12.3,2.12.4", "changed members": "0.3.7,0.3.8"}
+RELEASES = {
+    "primary": "4.0.4,4.1.5",
+    "primary with Sentinels": "8.6.0,8.8.0",
+    "many groups": "2.12.3,2.12.4",
+    "changed members": "0.3.7,0.3.8",
+}
 """For `bisect`; those of pysyncobj for all other kinds."""
 
 TAKE_NO_RUN = {

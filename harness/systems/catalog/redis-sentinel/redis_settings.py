@@ -71,7 +71,8 @@ def _of_server(process: on_host.Process) -> dict[str, Any]:
         endpoints = os.environ.get("ONETHRONE_SERVICES", "").split()
         proxies = (one for one in endpoints if _leads_here(process, one, about["run_id"]))
         settings["via"] = next(proxies, "Sentinel" if timeouts else "")
-        answer["notes"] = [] if settings["via"] else ["no client asks the Sentinels, since none of them lets it in"]
+        why = "lets it in" if sentinels.heard.is_set() else "announces itself to the primary; check their auth-pass"
+        answer["notes"] = [] if settings["via"] else [f"no client asks the Sentinels, since none of them {why}"]
     if not (timeouts or os.environ.get("ONETHRONE_DECIDERS") or processes(sentinels=True)):
         answer["no_bounds"] = "no Sentinel that watches these servers tells its timeouts"
     try:
