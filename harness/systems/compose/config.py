@@ -131,6 +131,8 @@ def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[st
     remedy = f"It needs a value for {join_with_and(unset)}, in your environment or in .env." if unset else ""
     if re.search(r"(?m):  additional properties .* not allowed", text):  # at the top level, as in Compose's version 1
         remedy = "If these are services, indent them below a line `services:`."
+    if match := re.search(r"undefined (network|volume|secret|config) ", text):
+        remedy = f"Correct that name, or declare it under `{match[1]}s:` at the top level."
     private = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, ())}
     mask = Mask(text for texts in secrets.to_mask(private, {}, str(path)).values() for text in texts)
     return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

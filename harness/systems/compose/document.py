@@ -53,7 +53,8 @@ def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Coll
     if file.members:
         tiers = [recognition.tier_of([logs[name] for name in file.members], logs.values(), format_of(file.system))]
     else:
-        tiers = [tier for tier in recognition.tiers(logs) if file.system in ("", tier.format.name)]
+        fitting = (tier for tier in recognition.tiers(logs) if file.system in ("", tier.format.name))
+        tiers = [recognition.without_standalone(tier, services) for tier in fitting]
     completed = [recognition.with_deciders(tier, logs, services) for tier in tiers if tier]
     return max(completed, key=lambda tier: bool(tier.deciders), default=None)
 
@@ -194,6 +195,7 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable
     """What to add to the file, given what the tier's servers have shown."""
     notes = [*assumed.notes]
     notes += [f"{log.name} only observes, so no default fault hits it" for log in tier.observers]
+    notes += [f"{name} leads alone, and is no member: it names none, and none names it" for name in tier.standalone]
     notes += [
         f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
         for other in recognition.tiers(logs)

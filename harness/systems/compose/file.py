@@ -144,9 +144,10 @@ def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secre
     }
     small = {source: tree for source, tree in trees.items() if tree and copies.fits(source, tree)}
     _refuse(path, list(_address_problems(whole, small)))
+    missing = [source for source in small if not (os.path.lexists(source) or path.parent in Path(source).parents)]
     header = Header(
         origin=str(path),
-        notes=[*loaded.notes, *_assumptions(whole, loaded.written), *keys.notes(keys.findings(loaded.model))],
+        notes=[*loaded.notes, *_assumptions(whole, loaded.written, missing), *keys.notes(keys.findings(loaded.model))],
         variables=list(separator.values),
         masked=masked,
         settings=dict(settings),
@@ -176,7 +177,10 @@ def _content(
     return entry
 
 
-def _assumptions(whole: Model, written: Mapping[str, Any]) -> Iterator[str]:
+def _assumptions(whole: Model, written: Mapping[str, Any], missing: Sequence[str]) -> Iterator[str]:
+    yield from (f"{source} does not exist, so the lab has an empty folder in its place" for source in missing)
+    if len(nodes := {entry.node for entry in whole.services.values()} - {""}) > 1:
+        yield f"`deploy.placement` names {len(nodes)} machines, and each has its own volumes and folders, as in a swarm"
     if idle := [name for name in written.get("services", ()) if name not in whole.services]:
         yield f"no active profile has {join_with_and(idle)}; COMPOSE_PROFILES selects profiles"
     if len({frozenset(entry.networks) for entry in whole.services.values()}) > 1:

@@ -113,6 +113,13 @@ def named_by(some: Iterable[Service], services: Collection[Service]) -> set[str]
     return {name for one in some for name in _named_by(one, services)}
 
 
+def unrelated(services: Collection[Service]) -> list[str]:
+    """Those that name none of the others, and that none of them names.  Empty if one is numbered like another."""
+    named, stems = named_by(services, services), [_stem(one) for one in services]
+    apart = [one for one in services if one.name not in named and not _named_by(one, services)]
+    return [] if any(stems.count(_stem(one)) > 1 for one in apart) else in_order(one.name for one in apart)
+
+
 def may_form(one: Service, members: Collection[Service]) -> bool:
     """Whether a service may run a command that makes a cluster of these members.  It may be one of them."""
     container = one.container

@@ -87,7 +87,12 @@ class _RestartPolicy(_Table, frozen=True):
     condition: str = ""
 
 
+class _Placement(_Table, frozen=True):
+    constraints: list[str] = field(default_factory=list)
+
+
 class _Deploy(_Table, frozen=True):
+    placement: _Placement = field(default_factory=_Placement)
     replicas: Count = 1
     restart_policy: _RestartPolicy = _RestartPolicy()
 
@@ -126,11 +131,17 @@ class Entry(_Table, frozen=True):
     ulimits: dict[str, int | _Limit] = field(default_factory=dict)
     stop_signal: str = ""
     scale: Count | None = None
-    deploy: _Deploy = _Deploy()
+    deploy: _Deploy = field(default_factory=_Deploy)
 
     @property
     def replicas(self) -> int:
         return self.deploy.replicas if self.scale is None else self.scale
+
+    @property
+    def node(self) -> str:
+        """The one machine of a swarm on which it may run, or nothing."""
+        pins = (re.fullmatch(r"node\.(?:hostname|id) *== *(\S+)", text) for text in self.deploy.placement.constraints)
+        return next((pin[1] for pin in pins if pin), "")
 
     @property
     def addresses(self) -> list[str]:
@@ -239,11 +250,14 @@ def _container(model: Model, name: str, own: str, volumes: list[Volume], path: s
 
 
 def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, list[Volume]]:
-    """By service.  A volume or a folder is shared if it is mounted twice, and somebody can write to it."""
+    """By service.  A volume or a folder is shared if it is mounted twice on one machine, and somebody can write."""
     mounts = [(name, mount, content) for name in model.services for _, mount, content in model.mounts_of(name)]
+    nodes = {name: entry.node for name, entry in model.services.items()}
+    first = min(filter(None, nodes.values()), default="")  # it gets the services that may run anywhere
+    suffix = {name: "" if node in ("", first) else f"@{node}" for name, node in nodes.items()}
     uses: collections.Counter[str] = collections.Counter()
     for name, mount, _ in mounts:
-        uses[mount.source] += model.services[name].replicas
+        uses[mount.source + suffix[name]] += model.services[name].replicas
     written = {mount.source for _, mount, _ in mounts if mount.source and not mount.read_only}
     volumes: dict[str, list[Volume]] = {name: [] for name in model.services}
     for name, mount, content in mounts:
@@ -253,9 +267,10 @@ def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]
             tree = {".": File(stat.S_IFREG | 0o444, text.encode(errors="surrogateescape"))}
         source = "" if tree else content.file
         is_folder = stat.S_ISDIR(tree["."].mode) if tree else not os.path.isfile(source)
-        is_plain = mount.type == "volume" and re.fullmatch(r"\w[\w.-]{0,99}", mount.source, re.ASCII)
-        label = mount.source if is_plain else f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}"
-        is_shared = is_folder and mount.source in written and uses[mount.source] > 1
+        place = mount.source + suffix[name]
+        is_plain = mount.type == "volume" and re.fullmatch(r"\w[\w.-]{0,99}", place, re.ASCII)
+        label = place if is_plain else f"folder-{hashlib.sha256(place.encode()).hexdigest()[:8]}"
+        is_shared = is_folder and mount.source in written and uses[place] > 1
         volumes[name].append(
             Volume(
                 target=target_of(mount),

@@ -43,7 +43,8 @@ def refusal(source: str) -> str:
             return "containers get no devices or kernel files of your machine"
         if path == path.parent or str(path) in _SYSTEM.split() or path.parent == Path("/run/user"):
             return "containers get no copy of your machine's system folders"
-        if home.is_relative_to(path) or path.parent == Path("/home") or path in map(home.joinpath, _PRIVATE):
+        is_home = path.parent == Path("/home") and os.path.lexists(path)
+        if home.is_relative_to(path) or is_home or path in map(home.joinpath, _PRIVATE):
             return "containers get no copy of a home folder, or of the keys in it"
     if os.path.exists(source) and not (os.path.isfile(source) or os.path.isdir(source)):
         return "only files and folders can be copied into a container"

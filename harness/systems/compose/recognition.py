@@ -9,7 +9,8 @@ The rules:
 1.  Observers, agents and clients are no voters, even if they have the same image.
 2.  Of several clusters, only the user knows which one matters, so we ask.  A cluster that is slow, broken or of an
     unknown system logs no role, so services that merely look like one count too.
-3.  Two leaders in one tier may be two clusters whose logs give no id.  We ask then, too.
+3.  Two leaders in one tier may be two clusters whose logs give no id.  We ask then, too, unless the file shows that
+    all leaders but one are *standalone* servers.
 4.  A *database* is a tier whose format names those that decide its failover (`decided_by`): a store, or Sentinels.  It
     is the subject, and they are its *deciders*.  A service that runs both is a member, and decides too.
 5.  Of a database with shards, one shard is the subject, and the others decide.  Only its servers can tell them apart.
@@ -135,12 +136,13 @@ class ServiceLog:
 
 @dataclass(frozen=True)
 class Tier:
-    """The servers of one cluster.  `voters` and `observers` are the logs of its services; `deciders` are names."""
+    """The servers of one cluster.  `voters` and `observers` are the logs of its services; the rest are names."""
 
     format: LogFormat
     voters: Sequence[ServiceLog]
     observers: Sequence[ServiceLog] = ()
     deciders: Sequence[str] = ()
+    standalone: Sequence[str] = ()
 
     @property
     def members_min(self) -> int:
@@ -187,6 +189,14 @@ def by_format(logs: Iterable[ServiceLog]) -> list[Tier]:
     return [tier for tier in map(Tier, groups, groups.values()) if len(tier.voters) >= tier.members_min]
 
 
+def without_standalone(tier: Tier, services: Collection[Service]) -> Tier:
+    """Rule 3.  A member with a mistake in its settings leads alone, too.  So one that looks like a member stays."""
+    alone = guess.unrelated([one for one in services if one.name in tier.members])
+    rest = replace(tier, voters=[log for log in tier.voters if log.name not in alone], standalone=alone)
+    is_cluster = len(rest.voters) >= tier.members_min and len(rest.leaders) == 1
+    return rest if is_cluster and {*alone} <= {*tier.leaders} and not is_sharded(tier.format) else tier
+
+
 def with_deciders(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> Tier:
     """Rule 4.  Of several stores, the one that a member names counts.  So does a server of it that has no role yet."""
     named = guess.named_by([one for one in services if one.name in tier.members], services)
@@ -207,7 +217,8 @@ def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collect
 
     Beside a database, services that merely look alike are proxies, applications, or deciders that log to a file.
     """
-    others = [other for other in tiers(logs) if other.members != tier.members and other.members[0] not in tier.deciders]
+    others = [other for other in tiers(logs) if {*other.members}.isdisjoint(tier.members)]
+    others = [other for other in others if other.members[0] not in tier.deciders]
     clusters = {str(other): other.members for other in others if len(other.voters) > 1}
     voters = [name for other in others for name in other.members]
     own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too

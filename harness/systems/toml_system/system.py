@@ -92,6 +92,8 @@ def load_class(path: Path) -> type[System]:
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = self._settings = msgspec.structs.asdict(settings)
+            if "minority" in values and ensemble.nodes:
+                values["minority"] = (len(ensemble.initial_nodes) - 1) // 2
             configured = with_settings(file, partial(parse, document, path), values)
             if assumed := getattr(settings, "ASSUMED", None):
                 configured = msgspec.structs.replace(configured, assumed=assumed, ports=assumed.ports)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import ast
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from onethrone.harness.systems import catalog
+from onethrone.harness.systems import catalog, registry
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.toml_system import schema
 from tests.harness.systems.excerpts import LOGS, create, reports, story
 
@@ -63,3 +65,14 @@ def test_each_event_is_in_the_real_log(name: str) -> None:
     system, log = create(name), (LOGS / f"{name}.log").read_text()
     events = system.server("n2").events
     assert [text for lines in events.values() for line in lines for text in line if text not in log] == []
+
+
+@pytest.mark.parametrize(
+    ("count", "settings", "bound_s"),
+    [(5, {}, 45), (3, {"version": "5.3.2"}, 75), (5, {"version": "7.0"}, 105), (3, {"all_from_8": False}, 75)],
+)
+def test_an_old_mongodb_may_wait_for_each_absent_member(count: int, settings: dict[str, Any], bound_s: int) -> None:
+    nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, count + 1)}
+    system = registry.create("mongodb", registry.load("mongodb").Settings(**settings), Ensemble(nodes))
+    bounds = {claim.promise: claim.bound_s for claim in system.profile().claims}
+    assert bounds["convergence"] == bound_s + 2, "with the time of two polls"

@@ -19,9 +19,6 @@ else:
     from client import connect, mongod, option
 
 UNAUTHORIZED, NOT_YET_INITIALIZED = 13, 94
-IS_SELF_S = 30
-"""After an election or a start, a member of 5.3 connects to each other one in turn, and waits this long for an absent
-one.  Meanwhile it replicates nothing.  We have not seen that in 8.0, and assume it of all releases in between."""
 HEARTBEAT_TIMEOUT_S = 10
 """The default, for which the bounds have room."""
 
@@ -74,9 +71,9 @@ def of_replica_set() -> dict[str, Any]:
     election_s = timeouts["electionTimeoutMillis"] / 1000 + max(
         0, timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
     )
-    is_old = admin.command("buildInfo")["versionArray"][0] < 8
+    is_recent = admin.command("buildInfo")["versionArray"][0] >= 8
     answer: dict[str, Any] = {
-        "settings": {"election_s": election_s, "is_self_s": IS_SELF_S * is_old * ((len(voters) - 1) // 2)},
+        "settings": {"election_s": election_s, "all_from_8": is_recent, "minority": (len(voters) - 1) // 2},
         "names": [me],
         "voters": len(voters),
         "has_data": is_current(own),

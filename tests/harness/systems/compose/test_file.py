@@ -14,7 +14,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.masking import masked
-from onethrone.harness.systems.compose import copies, file
+from onethrone.harness.systems.compose import copies, file, mounts
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.containers import File, HealthCheck, Volume
 
@@ -217,6 +217,27 @@ def test_nothing_remote_is_fetched(tmp_path: Path, text: str) -> None:
             server.accept()
 
 
+def test_the_machines_of_a_swarm_each_get_an_empty_folder_for_a_missing_one(tmp_path: Path) -> None:
+    services = {
+        name: {
+            "image": "x",
+            "volumes": ["/home/no-such-user:/data"],
+            "deploy": {"placement": {"constraints": ["node.role == worker", f"node.hostname == {node}"]}},
+        }
+        for name, node in {"a": "east", "b": "west", "backup": "west"}.items()
+    }
+    project = read(tmp_path, {"compose.yaml": {"services": services}})
+    volumes = {name: one.container.volumes[0] for name, one in project.services.items()}
+    assert {(volume.source, *volume.files) for volume in volumes.values()} == {("", ".")}
+    assert volumes["a"].name == "" != volumes["b"].name == volumes["backup"].name
+    assert any(note.startswith("/home/no-such-user does not exist") for note in project.notes)
+    assert file.read(copy_of(project, tmp_path / "run")).services == project.services
+
+
+def test_the_home_folders_that_exist_stay_refused() -> None:
+    assert all(mounts.refusal(str(home)) for home in (Path.home(), *Path("/home").glob("*")))
+
+
 DEEP = f"x-deep: {'[' * 1100}{']' * 1100}\n"
 STATIC = "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}\n"
 
@@ -226,6 +247,7 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}\n"
     [
         ("services: [", "Compose rejects it"),
         ("a: {image: x}", "indent them below a line `services:`"),
+        ("services: {a: {image: x, networks: [back]}}", "declare it under `networks:`"),
         ("services: {a: {image: x, imag: y}}", "'imag' not allowed"),
         ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "It needs a value for UNSET_IN_TESTS"),
         ("services: {a: {image: x, profiles: [p]}}", "set COMPOSE_PROFILES"),

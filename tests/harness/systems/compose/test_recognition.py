@@ -246,6 +246,28 @@ def test_of_two_tiers_the_chosen_one_is_tested_and_the_other_is_named() -> None:
     assert other.format.name == "patroni"
 
 
+@pytest.mark.parametrize(
+    ("other", "command", "peers", "is_standalone"),
+    [
+        ("solo", "", "p1 p2 p3", True),
+        ("solo", "p2", "p1 p2 p3", False),
+        ("solo", "", "p1 p2 p3 solo", False),
+        ("solo", "", "", False),
+        ("p4", "", "p1 p2 p3", False),
+    ],
+)
+def test_a_second_leader_is_left_out_only_if_nothing_ties_it_to_the_cluster(
+    other: str, command: str, peers: str, is_standalone: bool
+) -> None:
+    logs = logs_of(**{name: patroni(name) for name in ("p1", "p2", "p3")}, **{other: patroni("p1")})
+    services = [service(name, "db", command if name == other else peers) for name in logs]
+    with contextlib.nullcontext() if is_standalone else pytest.raises(UsageError, match="all lead"):
+        tier = document.checked_tier(FILE, Path("compose.yaml"), logs, [], services)
+        keys = document.recognized(tier, logs, AssumedTable())
+        assert keys.members == ["p1", "p2", "p3"]
+        assert [note.split()[0] for note in keys.assumed.notes] == ["solo"]
+
+
 def test_clusters_of_one_system_are_told_apart_by_their_ids() -> None:
     logs = logs_of(**STORE, **{f"x{own}": etcd(own, "d", "c2") for own in "def"})
     assert [tier.members for tier in recognition.tiers(logs)] == [["ea", "eb", "ec"], ["xd", "xe", "xf"]]
