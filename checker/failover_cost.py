@@ -11,6 +11,8 @@ The rules:
 2.  Lost writes are in one *window* while they follow each other within twice the clients' timeout.
 3.  A server is a second primary if it acknowledges a write that was invoked after the new primary had acknowledged one.
     It must have led without a break since that one was invoked, so no new promotion explains it.  Epochs prove nothing.
+4.  An old primary's write counts whatever role it reports, if the new primary is not lost then, and the old one does
+    not replace it within a bound.  But if a member that has never led acknowledges writes, replicas may pass them on.
 
     n1 acknowledges    1  2 | 3  4  5  6  7            3 to 7 are lost, in one window
     n2 acknowledges         |       8  9  10  11       6 and 7 prove two primaries, from 8 to 7
@@ -19,6 +21,7 @@ The rules:
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
@@ -26,7 +29,7 @@ import msgspec
 
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import EFFECTS, Extent, Fact
-from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.plural import join_with_and, plural
@@ -126,9 +129,41 @@ def splits(table: Table) -> list[Split]:
         for since, until, primary in replicas.primaries(table)
         for host in table.run.voters
         if primary not in ("", host)
-        for span in table.when("leads", of=host).sure.within(since, until)
+        for span in (table.when("leads", of=host).sure | _denials(table, host, primary)).within(since, until)
         for split in _split(table, primary, host, *span)
     ]
+
+
+@derived
+def _unpromoted(table: Table, host: str) -> Intervals:
+    """When no promotion of this host, however late its report, explains a write."""
+    tenures = replicas.primaries(table).where(lambda primary: primary == host)
+    return ALWAYS - Intervals((since - table.run.convergence_ns, until) for since, until in tenures)
+
+
+@derived
+def _replicas_take_writes(table: Table) -> bool:
+    return any(
+        ok.time < table.when("leads", of=ok.server).may.first_from(-FOREVER)
+        and ok.time in _unpromoted(table, ok.server)
+        for ok in writes.acknowledgements(table)
+        if ok.server
+    )
+
+
+@derived
+def _denials(table: Table, host: str, primary: str) -> Intervals:
+    """Applies rule 4: the time around such writes, from the primary's last acknowledged write before each."""
+    denying = _unpromoted(table, host) - table.when("leads", of=host).sure - replicas.lost(table, primary)
+    times = [ok.time for ok in writes.acknowledgements(table) if ok.server == host and ok.time in denying]
+    if not times or _replicas_take_writes(table):
+        return NEVER
+    attempts, spans = writes.attempts(table, -FOREVER, times[-1]), []
+    rivals = [invoke.time for invoke, ok in attempts if ok and (ok.type, ok.server) == ("ok", primary)]
+    for time in times:
+        earlier = rivals[: bisect_left(rivals, time)][-2:]  # the last one may overlap this write
+        spans.append((min(earlier, default=time), time + table.run.client_timeout_ns))
+    return Intervals(spans) & _unpromoted(table, host)
 
 
 def _split(table: Table, primary: str, host: str, since: int, until: int) -> Iterator[Split]:
@@ -237,7 +272,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             sentences.append(f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover{remedy}")
         if self.read_only:
             sentences.append("The primary was left with too few replicas to take writes")
-        if self.stranded_s:
+        if self.stranded_s and "stranded" not in convicted:
             wait = f"The application's client could not write for {format_duration(self.stranded_s)}"
             sentences.append(f"{wait}, although servers took writes (check how it finds the primary)")
         return " ".join(f"{sentence}." for sentence in sentences)

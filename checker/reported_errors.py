@@ -1,4 +1,4 @@
-"""Errors that the servers reported themselves, in ops with `f` "complaint".  They are shown, and never judged.
+"""Errors that the servers reported themselves, in ops with `f` "complaint".  They convict nobody by themselves.
 
 >>> errors = ReportedErrors()
 >>> for host, count in (("n1", 1), ("n2", 1), ("n2", 228)):
@@ -13,11 +13,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from onethrone.checker.history.op import Op
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 
 KINDS_MAX = 1000
 """Maximum number of signatures that are counted separately; the others count as one."""
@@ -66,6 +67,21 @@ def describe_count(count: int, signature: str) -> str:
         return f'{plural(count, "occurrence")} of "{signature}"'
     ending = "es" if noun[0].endswith(("s", "x", "ch", "sh")) else "s"
     return plural(count, signature, f"{noun[0]}{ending}{signature[noun.end() :]}")
+
+
+def repeated(ops: Iterable[Op], host: str, since: int, until: int) -> dict[str, list[Op]]:
+    """Returns the first few errors that a host reported in each third of a span, by signature.  Times are in ns."""
+    errors: dict[str, list[Op]] = {}
+    for op in ops:
+        if (op.process, op.f) == (host, "complaint") and since <= op.time < until and isinstance(op.value, dict):
+            errors.setdefault(str(op.value.get("signature")), []).append(op)
+    thirds = {text: {3 * (op.time - since) // (until - since) for op in own} for text, own in errors.items()}
+    return dict([(text, own) for text, own in errors.items() if len(thirds[text]) == 3][:3])
+
+
+def quote(errors: Mapping[str, list[Op]]) -> str:
+    """Returns these errors and their counts, for a message."""
+    return join_with_and([f"{text[:200]!r} ({plural(len(own), 'time')})" for text, own in errors.items()])
 
 
 class ReportedErrors:

@@ -16,7 +16,8 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
     may be about to fire.  Likewise in full recovery, after which nobody is watching;
 3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery;
-5.  with a primary, until its replicas have followed for `settle_s`, and one that may have diverged has had its chance.
+5.  with a primary, until its replicas have followed for `settle_s`, and one that may have diverged has had its chance;
+6.  until the application's client, if it has ever written, has done so again.  It gets its bound only once in a run.
 
 A group without a healthy majority needs no leader, so it is stable.  If it only has poor links, it first gets
 `SLOW_ELECTION` to elect one all the same.  Beside something gray, any leader will do.
@@ -39,6 +40,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from onethrone.checker import application
 from onethrone.checker.facts import names
 from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
@@ -166,13 +168,16 @@ class ConvergenceWatch(Watch):
         self._lag_ns = round(lag_s * 1e9)
         self._stayed_leaderless = False
         """Whether a wait for a leader has run to the bound."""
+        self._stayed_stranded = False
+        """Whether a wait for the application's client has."""
 
     def describe_bound(self) -> str:
         """The verdict has the details."""
         return "the cluster has not converged in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        return longest_wait_ns(run)
+        more_ns = PAST_BOUND * application.bound_ns(run) if self._live.application_write else 0
+        return longest_wait_ns(run) + more_ns
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
         live = self._live
@@ -212,7 +217,8 @@ class ConvergenceWatch(Watch):
         if is_joining or any(clock_runs(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
-            return BOUND if duties or boots or is_changing else CONVERGED
+            is_stranded = not duties and self._awaits_application(run, now_ns)
+            return "" if is_stranded else BOUND if duties or boots or is_changing else CONVERGED
         is_claimed = "convergence" not in run.unjudged
         quiet_ns = now_ns - max([live.step_at, *map(_booted_at, groups)])
         bounds = run if is_claimed else run.at_fast_bounds()
@@ -231,6 +237,17 @@ class ConvergenceWatch(Watch):
             return False
         is_unwritten = live.tried_at and live.written_at < self._changed_at() and _has_leader(live.table.written)
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
+
+    def _awaits_application(self, run: RunOp, now_ns: int) -> bool:
+        """Rule 6."""
+        last, table = self._live.application_write, self._live.table.written
+        if last is None or last.time >= self._changed_at() or self._stayed_stranded or "availability" in run.unjudged:
+            return False
+        for duty in application.certain_duties(table, str(last.via)):
+            if duty.until == FOREVER:
+                self._stayed_stranded = not clock_runs(table, duty._replace(since=max(duty.since, last.time)), now_ns)
+                return not self._stayed_stranded
+        return False
 
     def _changed_at(self) -> int:
         """From when a write shows that the cluster serves as it is now.  One that was in flight at a step does not."""

@@ -35,6 +35,7 @@ class LiveTable:
         joined_at: When one last began to lead, or to follow.
         written_at: The last acknowledged write.
         tried_at: By server, the last attempt to write.
+        application_write: The last acknowledged write of the application's client.
     """
 
     def __init__(self) -> None:
@@ -43,6 +44,7 @@ class LiveTable:
         self.step_at = self.elected_at = self.joined_at = 0
         self.fault_started_at = self.written_at = -FOREVER
         self.tried_at: dict[str | None, int] = {}
+        self.application_write: Op | None = None
         self._record: Record | None = None
         self._table: Table | None = None
         self._roles: dict[object, dict[object, object]] = {}
@@ -88,6 +90,7 @@ class LiveTable:
             self.tried_at[op.server] = op.time
         if op.type == "ok":
             self.written_at = max(self.written_at, op.time)
+            self.application_write = op if op.via else self.application_write
 
     def _repeats_role(self, op: Op) -> bool:
         """Most states are steps of an election, in which the server goes on to have no role."""

@@ -60,7 +60,7 @@ def primaries(table: Table) -> Timeline[str]:
     changes, voters = [(-FOREVER, "")], table.run.voters
     holds_lock = table.run.replication is not None and table.run.replication.holds_lock
     promotions = {time: host for host in voters for time in _promotions(table, host)}
-    able = sweep({host: ALWAYS - _lost(table, host) for host in voters}, frozenset)
+    able = sweep({host: ALWAYS - lost(table, host) for host in voters}, frozenset)
     for time in sorted({*promotions, *able.times}):
         (since, primary), rivals = changes[-1], [(_leads_since(table, host, time), host) for host in able.at(time)]
         heirs = [(began, host) for began, host in rivals if began >= since or not holds_lock]
@@ -84,7 +84,8 @@ def _leads_since(table: Table, host: str, time: int) -> int:
 
 
 @derived
-def _lost(table: Table, host: str) -> Intervals:
+def lost(table: Table, host: str) -> Intervals:
+    """Returns when a member is lost, if it is the primary."""
     deciders = table.run.deciders
     needed = max(1, min(len(deciders), table.run.deciders_needed))
     cuts = sweep({other: _bad_link(table, host, other, "drops") for other in deciders}, len)
@@ -111,7 +112,7 @@ def _following(table: Table, host: str, primary: str) -> Intervals:
 @derived
 def _as_replica(table: Table, settings: Replication, host: str, primary: str) -> dict[str, Intervals]:
     """When a member is `caught-up` and a `standby`, if the other is the primary."""
-    following, lost = _following(table, host, primary), _lost(table, primary)
+    following, away = _following(table, host, primary), lost(table, primary)
     impaired = table.when(*IMPAIRING, of=host).may
     watchers = frozenset(() if settings.holds_lock else table.run.deciders) - {primary}
     restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
@@ -120,16 +121,16 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     caught_up: list[Span] = []
     for since, until in following - hindered:
         if (settled_at := since + round(settings.settle_s * 1e9)) < until:
-            kept_until = _while_lost(lost, until, 0 if until in hindered else POLL_NS)
+            kept_until = _while_lost(away, until, 0 if until in hindered else POLL_NS)
             caught_up.append((settled_at, min(kept_until, setbacks.first_from(until))))
     lately = ((since, min(FOREVER, until + table.run.convergence_ns)) for since, until in following)
-    standby = [(since, _while_lost(lost, until, 0)) for since, until in lately if settings.synchronous]
+    standby = [(since, _while_lost(away, until, 0)) for since, until in lately if settings.synchronous]
     return {"caught-up": Intervals(caught_up), "standby": Intervals(standby)}
 
 
-def _while_lost(lost: Intervals, time: int, slack_ns: int) -> int:
+def _while_lost(away: Intervals, time: int, slack_ns: int) -> int:
     """Applies rule 2 to something that would end at this time."""
-    return max([time, *(until for _, until in lost.overlapping(time, time + slack_ns + 1))])
+    return max([time, *(until for _, until in away.overlapping(time, time + slack_ns + 1))])
 
 
 def _may_diverge(table: Table, settings: Replication, host: str, promoted_at: int) -> bool:

@@ -20,6 +20,7 @@ The rules:
     makes the run unknown only if two tries through one server failed after the majority's bound for converging.
 5.  A leader that steps down on request starts the clock again.  One that falls by itself, or stays, does not.
 6.  Nothing is due while a primary may lack the replicas that its settings require.
+7.  The application's client has a duty and a bound of its own (`checker.application`).
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from onethrone.checker import gray_faults
-from onethrone.checker.facts import clients, members, names, writes
+from onethrone.checker import application, gray_faults
+from onethrone.checker.facts import clients, members, names, replicas, writes
 from onethrone.checker.facts.conditions import (
     NOBODY,
     Majority,
@@ -103,10 +104,26 @@ def check(table: Table) -> Result:
     untested = doubts[0][0].message if doubts and not reasons else ""
     if not doubts and not table.phases.where(RECOVERY_NAMES.get) & certain_majority(table).where():
         untested = "no recovery phase had a healthy majority"
+    reasons += _judge_application(table, findings)
     gaps_ns = [until - since for duty in duties for since, until in duty.met.gaps(duty.since, duty.until)]
     result = findings.result(stats | {"longest_gap_s": seconds(max(gaps_ns, default=0))}, reasons, untested)
     result.name_outages = [outage for duty in duties for outage in _name_outages(table, duty)]
     return result
+
+
+def _judge_application(table: Table, findings: Findings) -> list[Reason]:
+    """Applies rule 7."""
+    waits = measure(table, *application.duties(table))
+    for wait in waits.overdue:
+        ops = [answer or invoke for invoke, answer in application.failures(table, wait.since, wait.until)]
+        failures = [Failure(op.time, op.time, op, counts=True) for op in ops]
+        message = (
+            f"no write through {ops[0].via} succeeded for {seconds(wait.until - wait.since)} s "
+            f"({wait.describe_bound()}), although {replicas.primaries(table).at(wait.since)} took writes, "
+            f"and no fault was in the way{_describe_error(failures)}"
+        )
+        findings.add_wait(STRANDED, message, _proof(failures), wait)
+    return waits.reasons("passed no write of the application's client on")
 
 
 # ---- the two readings ------------------------------------------------------------------------------------------------
@@ -265,8 +282,11 @@ def _accuse(table: Table, findings: Findings, wait: Wait) -> None:
         f"{f' beside {gray_faults.describe(gray)}' if gray else ''} ({wait.describe_bound()}), "
         f"although clients kept trying{_describe_error(failures)}"
     )
-    ops = [one.op.index for one in (*failures[:1], *failures[-1:], *_most_common(failures)[:1])]
-    findings.add_wait(NOT_SERVING, message, ops, wait, gray)
+    findings.add_wait(NOT_SERVING, message, _proof(failures), wait, gray)
+
+
+def _proof(failures: list[Failure]) -> list[int]:
+    return [one.op.index for one in (*failures[:1], *failures[-1:], *_most_common(failures)[:1])]
 
 
 def _most_common(failures: list[Failure]) -> list[Failure]:
@@ -300,6 +320,15 @@ NOT_SERVING = ViolationType(
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
 )
+STRANDED = ViolationType(
+    code="stranded",
+    severity="medium",
+    title="the application did not find the primary",
+    damage=lambda of: f"The application could not write for {of.duration}, although the {of.words.leader} took writes",
+    rank=19,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
 
 
 PROMISE = Promise(
@@ -307,7 +336,7 @@ PROMISE = Promise(
     statement="A majority that is up, not paused and fully connected acknowledges a write within the time bound.",
     category="liveness",
     check=check,
-    violation_types=(NOT_SERVING,),
+    violation_types=(NOT_SERVING, STRANDED),
     needs=("clients", "bounds"),
     claimed_with="convergence",
     stat_labels={"bound_s": "time bound", "longest_gap_s": "longest wait of a healthy majority for a write"},

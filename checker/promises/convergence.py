@@ -15,7 +15,8 @@ The rules:
 1.  The mild reading has a duty only where the majority is certain, and takes every role that may hold.  The harsh one
     takes the sure roles, both with and without the faults that are in doubt.
 2.  A *brief* leadership only stops the clock.  It ends within the time of failure detection, with no write
-    acknowledged, and neither a fault nor the end of the run cut it short.
+    acknowledged, and neither a fault nor the end of the run cut it short.  The same holds for a replica that follows a
+    lasting primary so briefly, whatever that acknowledges: one that has diverged does, each time that it tries.
 3.  A run is valid only if each server booted within `boot_s`, and the majority converged in both recovery phases.
 4.  Where the settings rule out a failover, no retry can succeed.  The bound then covers only a first attempt.
 
@@ -27,8 +28,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from onethrone.checker import account, failovers, gray_faults, name_outages, witnesses
-from onethrone.checker.facts import names, sizes, writes
+from onethrone.checker import account, failovers, gray_faults, name_outages, reported_errors, witnesses
+from onethrone.checker.facts import names, replicas, sizes, writes
 from onethrone.checker.facts.conditions import (
     Majority,
     PrimaryConditions,
@@ -142,9 +143,15 @@ def _is_brief(table: Table, view: View, since: int, until: int) -> bool:
     lasting_at = since + table.run.detection_ns
     return not (
         until >= lasting_at
-        or writes.served(table).touches(since, lasting_at)
+        or (writes.served(table).touches(since, lasting_at) and not _primary_stays(table, since, until))
         or _interventions(table.root, view).touches(since, until)
     )
+
+
+def _primary_stays(table: Table, since: int, until: int) -> bool:
+    """Whether a primary led before this span, and after it."""
+    primary = replicas.primaries(table).at(since) if table.run.replication else ""
+    return bool(primary) and not table.when("leads", of=primary).recorded.gaps(since - 1, until + 1)
 
 
 @derived
@@ -254,7 +261,7 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
     else:
         roles = _describe(table, sorted(now.voters, key=table.run.sid), time)
     lack = "common leader" if is_apart else "leader"
-    if brief := len(duty.paused.overlapping(wait.since, wait.until)):
+    if brief := sum(not _primary_stays(table, *span) for span in duty.paused.overlapping(wait.since, wait.until)):
         lack, roles = (
             "lasting leader",
             f"{plural(brief, 'leader')} fell within {seconds(table.run.detection_ns)} s; {roles}",
@@ -265,6 +272,9 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
     roles = _describe(table, members, time) if lost else roles
     if obstacle := describe_obstacle(failover):
         roles += f"; the settings rule out every failover: {obstacle}"
+    for host in members if table.run.replication else ():
+        if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
+            roles += f"; {host} kept reporting {reported_errors.quote(errors)}"
     edges = table.ops_around(wait.since, wait.until)
     message = (
         f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "

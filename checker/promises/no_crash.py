@@ -21,6 +21,8 @@ The rules.  The first that applies to an exit decides:
 
 A server that never gets past the exits of rule 7 *cannot start*.  That is a violation if it was tried again after the
 last fault had ended, and the run went on for one bound of `convergence` after that fault.  Otherwise it is unknown.
+An agent (`Replication.agent`) hides such exits.  Its server cannot start if it is still booting at the end, beyond
+`boot_s`, and the agent has reported the same error throughout such a bound.  One that is merely slow reports none.
 
 The abort of a child that serves is judged by the same rules.  Any other death of one is only named.  A candidate's
 exits are not judged.  The store of a lease is not under test, so its crash makes the run unknown.
@@ -33,17 +35,20 @@ from collections.abc import Iterator
 from itertools import pairwise, takewhile
 from typing import Any, Final, Literal, NamedTuple
 
+from onethrone.checker import reported_errors
 from onethrone.checker.facts import members, names
 from onethrone.checker.facts.fact import Fact
-from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Promise, ViolationType
 from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import plural
+from onethrone.checker.promises import convergence
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
 from onethrone.checker.schema import Stopped
+from onethrone.checker.waits import Duty, mild_waits
 from onethrone.checker.wording import Phrases, PromiseSummary
 
 POWER_CUT: Final = "power-cut"
@@ -78,6 +83,8 @@ def check(table: Table) -> Result:
             reasons += _accuse(table, findings, CRASH, op, "and no fault explains that")
     for own in by_host:
         reasons += _judge_last_starts(table, findings, [one for one in own if one.op.f == "stopped"])
+    for host in table.run.voters if table.run.replication and table.run.replication.agent else ():
+        _judge_last_boot(table, findings, host)
     result = findings.result(_stats(exits), reasons)
     result.stats["crashes"] = len(result.violations) + result.more_violations
     result.name_outages = list(_name_outages(table, exits))[:VIOLATIONS_MAX]
@@ -266,7 +273,7 @@ def _judge_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
     unrecovered = takewhile(lambda one: _rejoined_at(table, host, one.op.time) > table.stopping_at, reversed(own))
     if not (failed := [one.op for one in takewhile(lambda one: one.cause == "rejoining", unrecovered)]):
         return []
-    last, healed_at = failed[0], max((fault.until for fault in table.faults), default=0)
+    last, healed_at = failed[0], _healed_at(table)
     stopped = table.when("stopped", of=host).recorded
     unreported_at = FOREVER if exits[-1].op is last else last.time  # a later exit shows that there was a start
     started_at = next((since for since, _ in stopped.gaps(last.time, FOREVER)), unreported_at)
@@ -278,6 +285,30 @@ def _judge_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
         return [_reason("crashed", last, "and never rejoined")]
     conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
     return _accuse(table, findings, CANNOT_START, last, conclusion)
+
+
+def _healed_at(table: Table) -> int:
+    return max((fault.until for fault in table.faults), default=0)
+
+
+def _judge_last_boot(table: Table, findings: Findings, host: str) -> None:
+    """Finds out whether an agent cannot start its server."""
+    until = table.judged_until
+    boot = next((boot for boot in convergence.boots(table, host) if until - 1 in boot), NEVER)
+    has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)
+    if boot.length_ns <= table.run.boot_ns or not has_served or until - 1 in _damaged(table, host):
+        return
+    duty = Duty(frozenset([host]), max(boot.spans[-1][0], _healed_at(table)), until, table.run.convergence_ns)
+    if any(op.server == host and op.type == "ok" and op.time > duty.since for op in table.record.clients):
+        return
+    for wait in [wait for wait in mild_waits(table, duty) if wait.is_overdue][-1:]:
+        if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
+            message = (
+                f"{host} had not started after {seconds(boot.length_ns)} s (bound {seconds(table.run.boot_ns)} s), "
+                f"even with all faults healed, and kept reporting {reported_errors.quote(errors)}"
+            )
+            ops = [own[-1].index for own in errors.values()]
+            findings.add(CANNOT_START, message, ops, [host], wait.until, rests_on=("exit", "absence"))
 
 
 # ---- findings --------------------------------------------------------------------------------------------------------

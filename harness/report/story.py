@@ -75,6 +75,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "no-leader": waits.no_leader,
     "gray-outage": waits.gray_outage,
     "not-serving": waits.not_serving,
+    "stranded": waits.stranded,
     "stale-leader": waits.stale_leader,
     "overlap": leases.overlap,
     "no-takeover": leases.no_takeover,

@@ -15,12 +15,14 @@ class PrimaryStory(Story):
     def __init__(self, n: int = 2, run: dict[str, Any] | None = None, **replication: Any) -> None:
         ensemble: dict[str, Any] = {f"n{sid}": {"sid": sid} for sid in range(1, n + 1)}
         ensemble |= {host: {"sid": 10 + n, "role": "service", "name": host} for n, host in enumerate(DECIDERS)}
+        ensemble |= (run or {}).get("ensemble", {})
         usual = {
             "unjudged": ["durability", "unique-leader", "epochs", "evidence"],
             "known_limits": [],
             "bounds": BOUNDS,
         }
-        super().__init__(n, ensemble=ensemble, replication={"deciders": DECIDERS} | replication, **usual | (run or {}))
+        fields = usual | (run or {}) | {"ensemble": ensemble}
+        super().__init__(n, replication={"deciders": DECIDERS} | replication, **fields)
         self.promote("n1", 0.5, *self.hosts[1:])
 
     def promote(self, host: str, at: float, *replicas: str) -> None:
@@ -58,3 +60,19 @@ class PrimaryStory(Story):
             self.read_all(host, ranges, at + 2.5)
         self.end(at + 3)
         return self
+
+
+def behind_proxy(back_at: int, *, via: str = "lb:5000", fails_at: int = 10, heals: bool = True) -> PrimaryStory:
+    """n2 replaces n1 at 14 s, and takes writes until 200 s.  The application's writes fail until `back_at`."""
+    story = PrimaryStory(run={"ensemble": {"lb": {"sid": 20, "role": "service", "name": "lb", "used_by": []}}})
+    story.writes("n1", 1, 1, 10)
+    story.kill("n1", 10, 20 if heals else None)
+    story.promote("n2", 14)
+    story.writes("n2", 15, 15, 202)
+    if heals:
+        story.streams("n1", "n2", 21)
+    for second in range(1, 202):
+        error = "read-only" if fails_at <= second < back_at else None
+        story.add(9, "invoke", "create", 1000 + second, at=second + 0.5, via=via)
+        story.add(9, "fail" if error else "ok", "create", 1000 + second, at=second + 0.6, via=via, error=error)
+    return story

@@ -7,6 +7,7 @@ import pytest
 from onethrone.checker.history import encode
 from onethrone.checker.watch import BOUND, CONVERGED, ConvergenceWatch
 from tests.checker.change_story import FOUR, Changes
+from tests.checker.primary_story import behind_proxy
 from tests.checker.shared_stories import about, leader_cut_off, led
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 
@@ -39,6 +40,13 @@ def test_an_election_on_slow_links_gets_its_time_but_no_bound(elected_s: float |
     story = leader_cut_off(elected_s=elected_s, known_limits=[])
     story.fault("slow", "delay", [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}], begin=1.9)
     assert ending(story, 2.0) == (CONVERGED, about(end_s))
+
+
+@pytest.mark.parametrize(("back_at", "end_s"), [(30, 30.6), (99, 14 + 80)])
+def test_the_application_gets_its_time_to_find_a_new_primary(back_at: int, end_s: float) -> None:
+    outcome, ended_s = ending(behind_proxy(back_at, heals=False), 11.0)
+    assert outcome == CONVERGED
+    assert ended_s == pytest.approx(end_s, abs=1.5)
 
 
 def test_a_leader_that_falls_at_once_has_not_stayed() -> None:

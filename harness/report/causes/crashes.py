@@ -18,6 +18,8 @@ QUOTE_MAX = 200
 def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """No fault explains a crash, so the story blames none."""
     op, host = proof[0], violation.servers[0]
+    if op.f == "complaint":
+        return _never_starts(host, proof)
     stopped = typed(as_dict(op.value), Stopped)
     output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
     quotes = [f'"{truncate(" ".join(line.split()), QUOTE_MAX)}"' for line in output]
@@ -34,3 +36,11 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     if violation.code == "cannot-start":
         why = f"{host} exited each time that it was started, even after all faults had ended"
     return Diagnosis(why, lines, (op.time, op.time))
+
+
+def _never_starts(host: str, errors: list[Op]) -> Diagnosis:
+    """The server's agent stays up, so there is no exit to show."""
+    quotes = [(op, truncate(str(as_dict(op.value).get("line") or ""), QUOTE_MAX)) for op in errors]
+    lines = [StoryLine(op.time, f'{host} reports once more: "{line}"', op.index, host) for op, line in quotes]
+    why = f"{host} kept reporting errors and never started, even after all faults had ended"
+    return Diagnosis(why, lines, (errors[0].time, errors[-1].time))

@@ -181,6 +181,20 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     return Diagnosis(f"{roles}, but the clients' tries failed{error}", lines, (since, until), servers=leaders)
 
 
+def stranded(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """The application's client did not find the primary.  The proof has its first try, and its last."""
+    first, last, leader = proof[0], proof[-1], group.words.leader
+    lines = [
+        StoryLine(first.time, f"The {leader} takes writes. {_describe_try(first)}", first.index),
+        StoryLine(violation.time, f"The bound of {_bound(violation)} runs out"),
+        StoryLine(
+            last.time, f"The last try, {duration(last.time - first.time)} later. {_describe_try(last)}", last.index
+        ),
+    ]
+    why = f"Writes through {first.via} did not reach the {leader}; check how that follows a failover"
+    return Diagnosis(why, lines, (first.time, last.time))
+
+
 def _healthy_majority(group: Group, violation: Violation) -> str:
     """Where there are other hosts than voters, it names the voters: two of five servers may be a majority."""
     text, voters = f"{join_names(violation.servers)} are a healthy majority", group.timeline.voters_at(violation.time)
@@ -193,7 +207,7 @@ def _absent(group: Group, violation: Violation) -> list[str]:
 
 
 def _describe_try(op: Op) -> str:
-    what = f"A connection to {op.server}" if op.f == "connect" else f"A write through {op.server}"
+    what = f"A connection to {op.server}" if op.f == "connect" else f"A write through {op.server or op.via}"
     return f'{what} fails: "{truncate(op.error, QUOTE_MAX)}"' if op.error else f"{what} fails"
 
 

@@ -250,7 +250,7 @@ class ComposeSystem(TomlSystem):
         self._project, self._given, self._member_names = project, given, members
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
         self._create_names = partial(MemberNames, self._members)
-        super().__init__(file, ensemble)
+        super().__init__(file if "boot_s" in given else msgspec.structs.replace(file, boot_s=BOOT_BOUND_S), ensemble)
         self._format = format_of(file.system)
 
     def _member(self, host: str) -> str:

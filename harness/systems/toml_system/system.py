@@ -94,8 +94,10 @@ def load_class(path: Path) -> type[System]:
             values = self._settings = msgspec.structs.asdict(settings)
             if "minority" in values and ensemble.nodes:
                 values["minority"] = (len(ensemble.initial_nodes) - 1) // 2
-            configured = with_settings(file, partial(parse, document, path), values)
-            if assumed := getattr(settings, "ASSUMED", None):
+            assumed = getattr(settings, "ASSUMED", None)
+            written = document | {"refusals": {}} if assumed else document  # the settings in force are not a choice
+            configured = with_settings(file, partial(parse, written, path), values)
+            if assumed:
                 configured = msgspec.structs.replace(configured, assumed=assumed, ports=assumed.ports)
             super().__init__(configured, ensemble, attached=hasattr(settings, "ASSUMED"))
 

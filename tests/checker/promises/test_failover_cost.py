@@ -128,6 +128,30 @@ def test_a_new_promotion_explains_a_write_even_if_it_is_reported_late(tmp_path: 
     assert story.finish(75).check(tmp_path).broken == []
 
 
+@pytest.mark.parametrize(
+    ("role", "forwards", "length_s"), [("none", False, 14), ("replica", False, 14), ("replica", True, 0)]
+)
+def test_writes_prove_two_primaries_whatever_the_old_one_reports(
+    role: str, forwards: bool, length_s: float, tmp_path: Path
+) -> None:
+    story = split_brain(claiming("unique-leader"))
+    story.idles("n1", 12)
+    if role == "replica":
+        story.streams("n1", "n2", 14.5)
+    if forwards:
+        story.create(99, 2, server="n2")
+    verdict = story.finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    assert verdict.failover_cost is not None
+    assert (verdict.failover_cost.two_primaries_s, "unique-leader" in verdict.broken) == (length_s, bool(length_s))
+
+
+def test_an_unreported_promotion_may_explain_a_write_once_the_primary_is_lost(tmp_path: Path) -> None:
+    story = split_brain(claiming("unique-leader"), until=10)
+    story.kill("n2", 63)
+    story.writes("n1", 200, 65, 68)
+    assert story.finish(70).check(tmp_path).broken == []
+
+
 def test_an_old_primary_that_restarts_as_one_is_a_second_primary(tmp_path: Path) -> None:
     story = PrimaryStory(run=claiming("unique-leader"))
     story.kill("n1", 10, 20)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import runpy
 import sys
 from pathlib import Path
@@ -12,14 +13,25 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
+from onethrone.harness.systems.attached import RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
 from tests.harness.systems.excerpts import story
 from tests.support.paths import ROOT
 
+ENSEMBLE = Ensemble({"n1": Node("n1", 1), "n2": Node("n2", 2)})
+
 
 def profile(**settings: Any) -> Profile:
-    ensemble = Ensemble({"n1": Node("n1", 1), "n2": Node("n2", 2)})
-    return registry.create("patroni", registry.load("patroni").Settings(**settings), ensemble).profile()
+    return registry.create("patroni", registry.load("patroni").Settings(**settings), ENSEMBLE).profile()
+
+
+def attached(settings: dict[str, Any]) -> Profile:
+    """Of servers that have these settings in force."""
+    answer = json.dumps({"settings": settings})
+    server = RunningServer("n1", "", 1, (), frozenset(), str.encode, lambda *_: "", (), list, {}, run=lambda _: answer)
+    planned = registry.create("patroni", None, Ensemble({}))
+    assert isinstance(planned, SupportsAttach)
+    return registry.create("patroni", planned.read_configuration({"n1": server}).settings, ENSEMBLE).profile()
 
 
 @pytest.mark.parametrize(
@@ -44,7 +56,13 @@ def test_only_strict_mode_with_flushed_commits_claims_no_loss(
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("synchronous_mode", "stict"), ("synchronous_mode", "yes"), ("synchronous_commit", "ON"), ("ttl_s", 5.0)],
+    [
+        ("synchronous_mode", "stict"),
+        ("synchronous_mode", "yes"),
+        ("synchronous_mode", "manual"),
+        ("synchronous_commit", "ON"),
+        ("ttl_s", 5.0),
+    ],
 )
 def test_a_setting_from_which_a_wrong_claim_would_follow_is_refused(name: str, value: object) -> None:
     with pytest.raises(UsageError, match=f"{name}: needs"):
@@ -61,9 +79,8 @@ def test_standbys_that_postgresql_names_itself_are_required(
     for module in ("psycopg2", "client"):  # only a host has them, and these settings need neither
         monkeypatch.setitem(sys.modules, module, Mock())
     script = runpy.run_path(str(ROOT / "harness/systems/catalog/patroni/patroni_settings.py"))
-    replication = profile(
-        **script["settings"]({"postgresql.parameters.synchronous_standby_names": names}, {})
-    ).replication
+    settings = script["settings"]({"postgresql.parameters.synchronous_standby_names": names}, {})
+    replication = attached(settings).replication
     assert replication is not None
     assert replication.replicas_required == required
 

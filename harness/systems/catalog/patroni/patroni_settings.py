@@ -127,6 +127,11 @@ def forwards_ports(via: str, endpoints: list[str]) -> bool:
     return is_own_port(via) and any(map(is_own_port, others))
 
 
+def has_twin_elsewhere(via: str, endpoints: list[str], own: str) -> bool:
+    """Whether the same port of another service does not lead here.  Each server may have a pooler of its own."""
+    return any(reached(one) != own for one in endpoints if one.partition(":")[2] == via.partition(":")[2])
+
+
 def proxy() -> str:
     """The first port of another service that leads to this primary each time.  One for reads may do so by turns."""
     endpoints, deadline = os.environ.get("ONETHRONE_SERVICES", "").split(), time.monotonic() + PROXY_S
@@ -134,7 +139,7 @@ def proxy() -> str:
     while endpoints and time.monotonic() < deadline:
         for via in endpoints:
             leads_here = time.monotonic() < deadline and all(reached(via) == own for _ in range(4))
-            if leads_here and not forwards_ports(via, endpoints):
+            if leads_here and not forwards_ports(via, endpoints) and not has_twin_elsewhere(via, endpoints, own):
                 return via
         time.sleep(1)
     return ""

@@ -18,8 +18,17 @@ from onethrone.harness.systems import catalog
         ({"": "1:5432", "lb:80": "", "lb:5432": "1:5432", "lb:5433": "2:5432"}, "lb:5432"),
         ({"": "1:5001", "lb:5001": "1:5001", "lb:5002": "2:5002"}, ""),
         ({"": "1:5001", "lb:5001": "1:5001", "lb:5002": "2:5002", "lb:6000": "1:5001"}, "lb:6000"),
+        ({"": "1:5432", "pool1:6432": "1:5432", "pool2:6432": "2:5432", "lb:5000": "1:5432"}, "lb:5000"),
+        ({"": "1:5432", "lb1:5000": "1:5432", "lb2:5000": "1:5432"}, "lb1:5000"),
     ],
-    ids=["another primary", "the server's port", "a port for each server", "those and one for the primary"],
+    ids=[
+        "another primary",
+        "the server's port",
+        "a port for each server",
+        "those and one for the primary",
+        "a pooler for each server",
+        "two proxies",
+    ],
 )
 def test_the_proxy_follows_this_primary(
     servers: dict[str, str], expected: str, monkeypatch: pytest.MonkeyPatch
