@@ -139,7 +139,8 @@ def checked_tier(
             + (_BUFFERED if not any(log.lines for log in logs.values()) else ""),
         )
     if late := late_databases(file, tier, logs, services):
-        samples = [f"{name} logs: {_sample(logs[name])}" for name in late if name not in exited]
+        lines = {name: exit_reason(logs[name].lines) or _sample(logs[name]) for name in late if name not in exited}
+        samples = [f"{name} logs: {line}" for name, line in lines.items()]
         raise UsageError(
             "\n".join(
                 [f"the logs show {tier}, but the database on {join_names(late)} never came up", *failures, *samples]

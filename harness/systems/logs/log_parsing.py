@@ -88,7 +88,7 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
 _COMPLAINT = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
-_ABOUT_ELECTIONS = re.compile(r"lead|follow|elect|primary|master|candidate", re.IGNORECASE)
+_ABOUT_ELECTIONS = re.compile(r"lead|follow|(?<!s)elect|primary|master|candidate", re.IGNORECASE)
 
 
 def unix_ns(moment: datetime) -> int:

@@ -92,8 +92,10 @@ def connect(via: str = "", **options: int) -> Any:
         "gssencmode": "disable",
         **options,
     }
-    host, _, port = via.rpartition(":")
-    session = psycopg2.connect(host=host, port=port, **login) if via else connect_locally(login)
+    host, _, ports = via.rpartition(":")
+    if "," in ports:  # libpq tries each in turn
+        host, login["target_session_attrs"] = ",".join(host for _ in ports.split(",")), "read-write"
+    session = psycopg2.connect(host=host, port=ports, **login) if via else connect_locally(login)
     session.autocommit = True
     session.cursor().execute(f"SET client_min_messages = warning; {ABANDONED}")
     return session

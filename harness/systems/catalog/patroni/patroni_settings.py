@@ -133,14 +133,23 @@ def has_twin_elsewhere(via: str, endpoints: list[str], own: str) -> bool:
 
 
 def proxy() -> str:
-    """The first port of another service that leads to this primary each time.  One for reads may do so by turns."""
+    """The first other service, with its ports that lead to this primary each time.  One for reads may do so by turns.
+
+    Only a failover shows which of several is tied to this server, so the client gets them all: "lb:5000,5001".
+    """
     endpoints, deadline = os.environ.get("ONETHRONE_SERVICES", "").split(), time.monotonic() + PROXY_S
     own = query(IDENTITY)
+
+    def may_follow(via: str) -> bool:
+        leads_here = all(reached(via) == own for _ in range(4))
+        return leads_here and not forwards_ports(via, endpoints) and not has_twin_elsewhere(via, endpoints, own)
+
     while endpoints and time.monotonic() < deadline:
         for via in endpoints:
-            leads_here = time.monotonic() < deadline and all(reached(via) == own for _ in range(4))
-            if leads_here and not forwards_ports(via, endpoints) and not has_twin_elsewhere(via, endpoints, own):
-                return via
+            if time.monotonic() < deadline and may_follow(via):
+                prefix = via.partition(":")[0] + ":"
+                others = [one for one in endpoints if one != via and one.startswith(prefix) and may_follow(one)]
+                return ",".join([via, *(one[len(prefix) :] for one in others)])
         time.sleep(1)
     return ""
 

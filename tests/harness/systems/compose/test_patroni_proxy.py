@@ -20,6 +20,7 @@ from onethrone.harness.systems import catalog
         ({"": "1:5001", "lb:5001": "1:5001", "lb:5002": "2:5002", "lb:6000": "1:5001"}, "lb:6000"),
         ({"": "1:5432", "pool1:6432": "1:5432", "pool2:6432": "2:5432", "lb:5000": "1:5432"}, "lb:5000"),
         ({"": "1:5432", "lb1:5000": "1:5432", "lb2:5000": "1:5432"}, "lb1:5000"),
+        ({"": "1:5432", "lb:5001": "1:5432", "lb:5002": "2:5432", "lb:6000": "1:5432"}, "lb:5001,6000"),
     ],
     ids=[
         "another primary",
@@ -28,6 +29,7 @@ from onethrone.harness.systems import catalog
         "those and one for the primary",
         "a pooler for each server",
         "two proxies",
+        "one of two ports is tied to the server",
     ],
 )
 def test_the_proxy_follows_this_primary(
