@@ -45,7 +45,7 @@ HELPER: dict[str, Callable[[], bytes]] = {
     f"{LIBRARY}/onethrone/on_host.py": (resources.files("onethrone") / "on_host.py").read_bytes
 }
 """The module that scripts import to find their server, as one of `ServerSpec.files`."""
-WORD = re.compile(r"(\w[\w.:-]{0,99})?", re.ASCII)
+WORD = re.compile(r"(\w[\w.:,-]{0,99})?", re.ASCII)
 
 _Sentence = Annotated[str, Meta(max_length=300)]
 _Sentences = Annotated[tuple[_Sentence, ...], Meta(max_length=32)]
