@@ -15,6 +15,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from onethrone.harness.systems.reports import ReportedError
 from tests.harness.systems.excerpts import story
 from tests.support.paths import ROOT
 
@@ -116,3 +117,18 @@ def test_compose_services_are_refused_as_candidates(example: Path, tmp_path: Pat
     (tmp_path / "probe.toml").write_text(f'compose = "{example}"\nstore = "none"\n[probe]\ncommand = "true"')
     with pytest.raises(UsageError, match="cannot be candidates"):
         registry.load(str(tmp_path / "probe.toml"))
+
+
+@pytest.mark.parametrize(
+    ("message", "is_error"),
+    [
+        ('lock file "./.s.PGSQL.5002.lock" is empty', True),
+        ("could not create any Unix-domain sockets", True),
+        ("the database system is starting up", False),
+        ("could not connect to the primary server: Connection refused", False),
+    ],
+)
+def test_only_a_fatal_line_that_ends_the_start_is_an_error(message: str, is_error: bool) -> None:
+    parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
+    reports = parser.parse(f"2026-12-31 00:10:16.950 GMT [103] FATAL:  {message}")
+    assert any(isinstance(report, ReportedError) for report in reports) is is_error
