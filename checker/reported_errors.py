@@ -70,12 +70,15 @@ def describe_count(count: int, signature: str) -> str:
 
 
 def repeated(ops: Iterable[Op], host: str, since: int, until: int) -> dict[str, list[Op]]:
-    """Returns the first few errors that a host reported in each third of a span, by signature.  Times are in ns."""
+    """Returns the first few errors that a host reported in each third of a span, by signature.  Times are in ns.
+
+    An error counts when it was read: the lines of a server that never gets to a state have no earlier bound.
+    """
     errors: dict[str, list[Op]] = {}
     for op in ops:
-        if (op.process, op.f) == (host, "complaint") and since <= op.time < until and isinstance(op.value, dict):
+        if (op.process, op.f) == (host, "complaint") and since <= op.latest < until and isinstance(op.value, dict):
             errors.setdefault(str(op.value.get("signature")), []).append(op)
-    thirds = {text: {3 * (op.time - since) // (until - since) for op in own} for text, own in errors.items()}
+    thirds = {text: {3 * (op.latest - since) // (until - since) for op in own} for text, own in errors.items()}
     return dict([(text, own) for text, own in errors.items() if len(thirds[text]) == 3][:3])
 
 

@@ -7,6 +7,7 @@ python3 client.py switchover    ask this Patroni to hand over to a replica
 from __future__ import annotations
 
 import functools
+import itertools
 import os
 import re
 import sys
@@ -92,10 +93,8 @@ def connect(via: str = "", **options: int) -> Any:
         "gssencmode": "disable",
         **options,
     }
-    host, _, ports = via.rpartition(":")
-    if "," in ports:  # libpq tries each in turn
-        host, login["target_session_attrs"] = ",".join(host for _ in ports.split(",")), "read-write"
-    session = psycopg2.connect(host=host, port=ports, **login) if via else connect_locally(login)
+    host, _, port = via.rpartition(":")
+    session = psycopg2.connect(host=host, port=port, **login) if via else connect_locally(login)
     session.autocommit = True
     session.cursor().execute(f"SET client_min_messages = warning; {ABANDONED}")
     return session
@@ -144,18 +143,20 @@ def read(session: Any, values: list[int]) -> str:
 
 
 def serve() -> None:
-    session, via = None, os.environ.get("ONETHRONE_VIA", "")
+    """The application's client moves to the next port of its proxy after each failure, as in "lb:5000,5001"."""
+    host, _, ports = os.environ.get("ONETHRONE_VIA", "").rpartition(":")
+    session, routes = None, itertools.cycle([port and f"{host}:{port}" for port in ports.split(",")])
     for operation, *words in map(str.split, sys.stdin):
         values, is_sent = list(map(int, words)), False
         try:
             if session is None or session.closed:
-                session = connect(via)
+                session = connect(next(routes))
             is_sent = operation == "write"
             print(write(session, *values) if is_sent else read(session, values), flush=True)
         except (OSError, psycopg2.Error) as error:
             code = getattr(error, "pgcode", None)
             print("info" if is_sent and code not in REFUSALS else "fail", one_line(error), flush=True)
-            if session and via:
+            if session and ports:
                 session.close()  # a new session may lead to the primary
 
 
