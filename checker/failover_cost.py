@@ -238,6 +238,11 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             stranded_s=_stranded_s(table),
         )
 
+    @property
+    def is_harmed(self) -> bool:
+        """Whether there is more to say than that no write was lost."""
+        return bool(self.lost or self.uncounted or self.splits or self.not_rejoined or self.stranded_s)
+
     def __add__(self, other: FailoverCost | None) -> FailoverCost:
         if other is None:
             return self

@@ -100,6 +100,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """How many times a server installed a snapshot from its leader."""
     low_thresholds: dict[str, int] = {}
     """The system's thresholds that the run lowered, with their values."""
+    restart_loops: str = ""
+    """A clause on the services that kept exiting, if any did."""
 
     @property
     def election(self) -> ElectionKind:
@@ -326,6 +328,7 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
         kept_unsynced=summary.kept_unsynced(table),
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
+        restart_loops=services.describe_loops(table.end),
     )
     _add_sentences(verdict, table, results)
     return verdict

@@ -19,6 +19,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    VERBOSE,
     RunPath,
     flags,
     jobs_option,
@@ -72,6 +73,7 @@ RUNS, RUNS_MAX = 3, 1000
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print bisect.json instead of a table.")
 @QUIET
+@VERBOSE
 def bisect(
     run: Path | None,
     versions: str | None,

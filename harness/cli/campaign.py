@@ -34,6 +34,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    VERBOSE,
     Duration,
     dask_workers,
     described_system,
@@ -160,6 +161,7 @@ class _Options:
 @RESULTS
 @JSON
 @QUIET
+@VERBOSE
 def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
     """Test a system for hours, shrink what fails, and write one report.
 

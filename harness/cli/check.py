@@ -25,9 +25,9 @@ from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli import ci_options
-from onethrone.harness.cli.options import TRUST, RunPath, flag
+from onethrone.harness.cli.options import TRUST, VERBOSE, RunPath, flag
 from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import working
+from onethrone.harness.common.progress import current, working
 from onethrone.harness.results import run_op, verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
@@ -44,6 +44,7 @@ VIOLATIONS_SHOWN = 10
 @flag("promises")
 @TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
+@VERBOSE
 @ci_options.given
 def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
     """Judge a run's history again. PATH is a run's folder or a history.jsonl.
@@ -102,7 +103,11 @@ def check_with_progress(
 def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
     run = run_op.run_of(path)
     if run is None or run.imported is None:
-        return verdict_file.text(verdict) if as_json else render(verdict, _causes(path, verdict))
+        if as_json or current().verbose:
+            return verdict_file.text(verdict) if as_json else render(verdict, _causes(path, verdict))
+        from onethrone.harness.report.conclusion import conclusion
+
+        return f"{conclusion(path, verdict)}\n"
     from onethrone.harness.report.changes import incident
     from onethrone.harness.report.incident import incident_text  # slow to import, and rarely needed
 

@@ -16,6 +16,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    VERBOSE,
     Duration,
     flags,
     jobs_option,
@@ -99,6 +100,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print failover.json and its folder, not a table.")
 @QUIET
+@VERBOSE
 def failover(
     options: Options,
     folder: Path | None,

@@ -16,7 +16,7 @@ from typing import Any, Literal, get_args, get_origin
 import click
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.common import files
+from onethrone.harness.common import files, progress
 from onethrone.harness.common.durations import duration_s
 from onethrone.harness.plan.options import OPTIONS, Declaration, Options, StrPath
 from onethrone.harness.results import shrink_file
@@ -26,9 +26,24 @@ NOTICE_AFTER_S = 2.0
 """Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
-QUIET = click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 
 Command = Callable[..., Any]
+
+
+def _set_verbose(ctx: click.Context, param: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing:
+        progress.current().verbose = True
+
+
+VERBOSE = click.option(
+    "-v",
+    "--verbose",
+    is_flag=True,
+    expose_value=False,
+    callback=_set_verbose,
+    help="Print every step, and the result with all its details.",
+)
+QUIET = click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 
 
 def jobs_option(text: str) -> Callable[[Command], Command]:
@@ -255,14 +270,13 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
 
 def described_system(system: str, changes: Sequence[str] = (), *, boots: bool = True) -> str:
     """`harness.runs.options.described`, for as long as the command lasts.  A dry run boots nothing."""
-    from onethrone.harness.common.progress import Progress
     from onethrone.harness.runs.options import described
 
     ctx = click.get_current_context()
-    progress = Progress(quiet=bool(ctx.params.get("quiet")))
-    progress.hold_clock()
+    display = progress.Progress(quiet=bool(ctx.params.get("quiet")))
+    display.hold_clock()
     dry_run = ctx.params.get("dry_run") or not boots
-    return described(system, ctx.with_resource(ExitStack()), progress, changes=changes, dry_run=dry_run)
+    return described(system, ctx.with_resource(ExitStack()), display, changes=changes, dry_run=dry_run)
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")

@@ -14,10 +14,12 @@ from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
+    VERBOSE,
     flags,
     with_system,
 )
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import read
@@ -41,6 +43,7 @@ if TYPE_CHECKING:
 @ci_options.given
 @JSON
 @QUIET
+@VERBOSE
 def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quiet: bool) -> int:
     """Run a cluster on hosts, inject faults, and judge the result.
 
@@ -53,9 +56,6 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
       onethrone run --schedule results/latest --repeat times
       onethrone run --schedule results/latest --hosts lab:5 --kinds kill,pause
     """
-    from onethrone.harness.common.progress import Progress
-    from onethrone.harness.report.next_steps import briefing
-    from onethrone.harness.results.best_effort import warn_on_error
     from onethrone.harness.runs.run import execute
 
     schedule = cast(Path | None, options.get("schedule"))
@@ -72,13 +72,10 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
 
     progress = Progress(quiet=quiet)
     for line in notices:
-        progress.log(line)
+        progress.announce(line)
     with redirect_stdout(sys.stderr) if as_json else nullcontext():  # the user's promises and clients may print
         outcome = execute(plan, results_of(options), progress, keep="keep" in options)
-    _print_outcome(outcome, as_json)
-    if outcome.valid is False and not (as_json or quiet or outcome.failure or outcome.repair):
-        with warn_on_error(f"{outcome.folder.path}: the story cannot be told"):
-            click.echo(f"\n{briefing(outcome.folder.path, outcome.verdict)}", err=True)
+    _print_outcome(outcome, as_json, progress)
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
     if ci:
@@ -86,9 +83,11 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
     return outcome.exit_code
 
 
-def _print_outcome(outcome: RunOutcome, as_json: bool) -> None:
+def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> None:
     """The verdict, and for a run that repeats an incident both sequences of leaders."""
+    from onethrone.harness.report.conclusion import conclusion
     from onethrone.harness.report.incident.comparison import of_run
+    from onethrone.harness.report.next_steps import brief
     from onethrone.harness.results.best_effort import warn_on_error
 
     comparison = None
@@ -96,8 +95,19 @@ def _print_outcome(outcome: RunOutcome, as_json: bool) -> None:
         comparison = None if outcome.failure else of_run(outcome.folder.path, outcome.verdict.words)
     if as_json:
         click.echo(json.dumps(outcome.to_json() | ({"comparison": comparison.to_dict()} if comparison else {})))
-    else:
-        click.echo(f"{comparison}\n\n{outcome.summary}" if comparison else outcome.summary)
+        return
+    path, with_story = outcome.folder.path, not (progress.quiet or outcome.failure or outcome.repair)
+    if not progress.quiet:
+        progress.print("")
+    if comparison:
+        click.echo(f"{comparison}\n")
+    if not progress.verbose:
+        click.echo(outcome.around(conclusion(path, outcome.verdict, with_story=with_story)))
+        return
+    click.echo(outcome.summary)
+    if with_story and outcome.valid is False:
+        with warn_on_error(f"{path}: the story cannot be told"):
+            click.echo(f"\n{brief(path, outcome.verdict)}", err=True)
 
 
 def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:

@@ -27,6 +27,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    VERBOSE,
     Duration,
     RunPath,
     flags,
@@ -107,6 +108,7 @@ class _Options:
 @RESULTS
 @JSON
 @QUIET
+@VERBOSE
 def shrink_command(options: Options, **values: Any) -> int:
     """Find the smallest schedule that still breaks the promise that a run broke.
 
@@ -280,7 +282,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)
     for notice in originals.notices(plan):
-        progress.log(notice)
+        progress.announce(notice)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(
             plan, schedule, promises, suspects, folder, effort, progress, Trust("trust" in options.of_run)

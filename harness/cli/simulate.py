@@ -20,10 +20,11 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli import ci_options
-from onethrone.harness.cli.options import JSON, QUIET, RESULTS, Duration, RunPath, dask_workers, flag
+from onethrone.harness.cli.options import JSON, QUIET, RESULTS, VERBOSE, Duration, RunPath, dask_workers, flag
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
-from onethrone.harness.common.progress import Progress, time_left
+from onethrone.harness.common.progress import Progress, current, time_left
+from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.simulator.bug_search import (
@@ -127,6 +128,7 @@ class _Options:
 @ci_options.given
 @JSON
 @QUIET
+@VERBOSE
 def simulate_command(**values: Any) -> int:
     """Run our election server in a deterministic simulator, where a minute takes a fraction of a second.
 
@@ -187,7 +189,7 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
     with progress.as_current():
-        result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes)
+        result = find_all_bugs(spec, seeds, options.workers, progress.announce, sizes)
     return _conclude(options, result.valid, result.summary, result.to_json())
 
 
@@ -237,6 +239,8 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
             "repeat": saver.command(seed),
         }
         click.echo(json.dumps(result))
+    elif not (current().verbose or run.failures):
+        click.echo(conclusion(folder, run.verdict, with_story=not options.quiet))
     else:
         click.echo(run.verdict.summary)
         for failure in run.failures:

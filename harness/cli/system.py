@@ -21,6 +21,7 @@ from onethrone.harness.cli.options import (
     JSON,
     QUIET,
     RESULTS,
+    VERBOSE,
     RunPath,
     complete_system,
     flags,
@@ -136,6 +137,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
 @click.option("--addresses", metavar="A,B,C", help="The addresses of the servers. Default: the run's, or a lab's.")
 @JSON
 @QUIET
+@VERBOSE
 def check(
     name: str | None,
     options: Options,

@@ -1,6 +1,7 @@
-"""What every long command shows while it works, on standard error: a line for each event, and how far it is.
+"""What every long command shows while it works, on standard error: what you need to know, and how far it is.
 
-    progress.log("seed 17 is invalid")
+    progress.announce("seed 17 is invalid")
+    progress.log("n2 leads term 4")                           only with -v
     with progress.task(total=1000):                           work that reports often
         progress.update("12 of 1000 seeds", 12, time_left(about_s=80))
     with working("installing", usually_s=120):                work that blocks, anywhere in the program
@@ -36,9 +37,11 @@ if TYPE_CHECKING:
 
 LOG = logging.getLogger("onethrone")
 
-LINE_EVERY_S = 5.0
-LINE_EVERY_MAX_S = 60.0
-"""Seconds between updates that are printed as lines: a tenth of the time so far, within these limits."""
+LINE_EVERY_S = 10.0
+LINE_EVERY_MAX_S = 300.0
+"""Seconds between updates that are printed as lines: the time so far, within these limits.  With `verbose`, a tenth."""
+NESTED_AFTER_S = 5.0
+"""Seconds before work within other work is shown in its place."""
 REPEAT_AFTER_S = 30.0
 """Minimum seconds between lines that differ only in the time left."""
 REDRAW_EVERY_S = 0.1
@@ -131,11 +134,17 @@ def can_redraw(file: TextIO) -> bool:
 
 
 class Progress:
-    """The progress display of one command.  With `quiet`, lines go only to the log.  `log` is safe in any thread."""
+    """The progress display of one command.  `log` and `announce` are safe in any thread.
+
+    Attributes:
+        quiet: Lines go only to the log.
+        verbose: Every line is printed, and results have all their details.  It is that of the current display at first.
+    """
 
     def __init__(self, *, quiet: bool = False, clock_start: float | None = None) -> None:
         """`clock_start` is that of another process's display, whose times this one continues."""
         self.quiet = quiet
+        self.verbose: bool = bool(_displays) and current().verbose
         self._created = self._shown_at = time.monotonic()
         self._start: float | None = clock_start or self._created
         self._timed = clock_start is not None
@@ -169,11 +178,15 @@ class Progress:
         """Counts from now if the clock is held, so that times are those of the history that begins."""
         self._start = self._start or time.monotonic()
 
-    def log(self, text: Text) -> None:
-        """Prints a line that stays."""
+    def announce(self, text: Text) -> None:
+        """Prints a line that stays: what is tested, a warning, or a finding."""
+        self.log(text, is_detail=False)
+
+    def log(self, text: Text, *, is_detail: bool = True) -> None:
+        """Writes a line to the log, and prints it with `verbose`."""
         text = masked(str(text))
         LOG.info("%s", text)
-        if self.quiet:
+        if self.quiet or (is_detail and not self.verbose):
             return
         with self._lock:
             self._timed = self._start is not None
@@ -229,9 +242,10 @@ class Progress:
                     bar.refresh()
             return
         least_s = REPEAT_AFTER_S if text == self._last_update else LINE_EVERY_S
-        if now - self._shown_at >= min(max(least_s, (now - self._created) / 10), LINE_EVERY_MAX_S):
+        pause_s = (self._shown_at - self._created) / (10 if self.verbose else 1)
+        if now - self._shown_at >= min(max(least_s, pause_s), LINE_EVERY_MAX_S):
             self._shown_at, self._last_update = now, text
-            self.log("; ".join(filter(None, [*text.splitlines(), left])))
+            self.announce("; ".join(filter(None, [*text.splitlines(), left])))
 
     @contextlib.contextmanager
     def working(self, text: str, *, usually_s: float | None = None, at_most_s: float | None = None) -> Iterator[Work]:
@@ -264,13 +278,14 @@ class Progress:
             return
         with self._bar_shown(None if outermost.share is None else 100):
             while not done.wait(TICK_S):
-                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= LINE_EVERY_S))[-1]
+                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= NESTED_AFTER_S))[-1]
                 percent = None if work.share is None else int(100 * work.share)
                 self.update(work.text if percent is None else f"{work.text}: {percent} %", percent, work.left)
 
 
-_displays = [Progress(quiet=True)]
+_displays: list[Progress] = []
 """The last one is the current display.  Outside a command, as in a user's pytest, nothing is shown."""
+_displays.append(Progress(quiet=True))
 
 
 def current() -> Progress:

@@ -6,7 +6,8 @@ direction of writing.  The rules:
 1.  `EscapingStream` replaces both streams while a command runs, so nothing that is printed bypasses it.  It writes such
     characters as `\\u001b`, as JSON does.  Code that draws with escape sequences of its own writes to `plain(stream)`,
     and escapes what it quotes with `printable`.
-    It also masks secrets (`masking`).
+    It also masks secrets (`masking`).  `colored` marks its text with Unicode's noncharacters, and only
+    the stream turns those into escape sequences.
 2.  A stream that cannot be written to raises `OutputLost`, which names the stream.  It has no `errno`, so that a reader
     who went away is not mistaken for a pipe that broke elsewhere in the program.
 
@@ -17,6 +18,8 @@ direction of writing.  The rules:
 from __future__ import annotations
 
 import contextlib
+import os
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, TextIO, cast
@@ -25,6 +28,10 @@ from onethrone.harness.masking import masked
 
 _HARMLESS = "\n\t"
 """Characters that move the cursor, and do no harm."""
+_COLORS: dict[bool | str, str] = {True: "\ufdd0", False: "\ufdd1", "unknown": "\ufdd2"}
+_RESET = "\ufdd3"
+_SEQUENCES = {"\ufdd0": "\x1b[1;32m", "\ufdd1": "\x1b[1;31m", "\ufdd2": "\x1b[1;33m", _RESET: "\x1b[0m"}
+_MARK = re.compile(f"([{''.join(_SEQUENCES)}])")
 
 
 def printable(text: str) -> str:
@@ -37,6 +44,15 @@ def printable(text: str) -> str:
 def _escape(character: str) -> str:
     units = character.encode("utf-16-be", "surrogatepass").hex()
     return "".join(f"\\u{units[at : at + 4]}" for at in range(0, len(units), 4))
+
+
+def colored(text: str, valid: bool | str) -> str:
+    """`text` in the color of this verdict, if a command prints it to a terminal.  NO_COLOR turns that off."""
+    stream = sys.stdout
+    if not (isinstance(stream, EscapingStream) and stream.isatty()) or os.environ.get("NO_COLOR"):
+        return text
+    start = _COLORS.get(valid, _COLORS["unknown"])
+    return text if os.environ.get("TERM", "dumb") in ("", "dumb") else f"{start}{text}{_RESET}"
 
 
 class OutputLost(OSError):
@@ -61,7 +77,8 @@ class EscapingStream:
         self._name = name
 
     def write(self, text: str) -> int:
-        escaped = printable(masked(text))
+        parts = _MARK.split(masked(text)) if _RESET in text and self.plain.isatty() else [masked(text)]
+        escaped = "".join(_SEQUENCES[part] if odd % 2 else printable(part) for odd, part in enumerate(parts))
         codec = self.plain.encoding or "utf-8"
         try:
             self.plain.write(escaped.encode(codec, "backslashreplace").decode(codec))

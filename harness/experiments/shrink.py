@@ -438,7 +438,7 @@ def shrink_on_hosts(
             result = search.save(interrupted=True)
             if not result.failing:
                 raise
-            progress.log("interrupted: the smallest case so far is saved")
+            progress.announce("interrupted: the smallest case so far is saved")
     if not result.failing:
         often = "again" if effort.failures == 1 else f"{effort.failures} times"
         starved = f"; the hosts were starved in {search.starved_runs} of them" if search.starved_runs else ""

@@ -234,16 +234,26 @@ def needs_its_test(path: Path, violation: Violation) -> bool:
     return False
 
 
-def briefing(folder: Path, verdict: Verdict) -> str:
-    """For a terminal, below the verdict of a failed run: its story, a known bug, and the next command.
+class Briefing(NamedTuple):
+    """What goes with a verdict: the story of its worst violation, a known bug like it, and what to do next."""
 
-    Raises:
-        HistoryError: The history cannot be read.
-    """
-    record = RunRecord.of(read(folder), verdict.worst_first)
-    finding, step = known_finding(verdict, record.timeline), next_steps(folder, verdict, record.timeline)[0]
+    story: str = ""
+    finding: str = ""
+    step: NextStep | None = None
+
+    def __str__(self) -> str:
+        step = f"{self.step.label}:\n  {self.step.command}" if self.step else ""
+        return "\n\n".join(filter(None, [self.story, self.finding, step]))
+
+
+def brief(path: Path, verdict: Verdict) -> Briefing:
+    """That of a run's folder, or of a bare history.  Only a failed run's history is read.  Raises HistoryError."""
+    if not verdict.violations:
+        return Briefing(step=next_steps(path, verdict, Timeline.of(()))[0])
+    record = RunRecord.of(read(path), verdict.worst_first)
+    finding, step = known_finding(verdict, record.timeline), next_steps(path, verdict, record.timeline)[0]
     story = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
-    return "\n\n".join(filter(None, [story, finding and finding.sentence, f"{step.label}:\n  {step.command}"]))
+    return Briefing(story, finding.sentence if finding else "", step)
 
 
 def story_of(folder: Path, promise: str = "") -> str:

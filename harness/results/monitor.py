@@ -181,8 +181,12 @@ class ClusterMonitor:
             self.services = tuple(other for other in self.services if other != host or host in self.deciders)
 
     def log(self, message: str) -> None:
-        """Show a message to the user."""
+        """Log a step of the run."""
         self._progress.log(message)
+
+    def announce(self, message: str) -> None:
+        """Show a message that the user must see, even without -v."""
+        self._progress.announce(message)
 
     def mark_lost(self, host: str) -> None:
         """Nothing more will arrive from this host.  When all hosts are lost, the run ends."""

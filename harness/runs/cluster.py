@@ -108,7 +108,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             more = f", and {plural(len(services), 'more host')} for services" if services else ""
             spares = f", and {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
             progress.log(f"making {own.text}{spares}{more}")
-        hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
+        hosts = stack.enter_context(registry.hosts_for(spec, progress.announce, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
         reports = check_hosts(checked, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)

@@ -150,7 +150,7 @@ class Deployment:
             lambda host: None if host in unclean else self.installation.folders[host].remove(), raises=False
         )
         for host, problem in failed.items():
-            self._monitor.log(
+            self._monitor.announce(
                 f"{host}: {self.installation.directory} is left behind ({problem}); `onethrone heal` removes it"
             )
 
@@ -165,7 +165,7 @@ class Deployment:
             outcome = json.loads(folder.run(_HEAL)) or {}
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: healing it failed: %s", host, error)
-            self._monitor.log(
+            self._monitor.announce(
                 f"{host}: its injector is lost, and it cannot be healed now. Its server runs on until the host heals "
                 f"itself, or, if injector and watchdog were both killed, until `onethrone heal` ends it"
             )

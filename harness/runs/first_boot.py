@@ -186,7 +186,7 @@ def _remember(memory: Path, remembered: _Remembered) -> None:
 
 def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: Progress) -> tuple[Recognized, bool]:
     """What the services show, and whether it may be remembered (rule 2)."""
-    progress.log(f"booting the services of {Path(file.compose).name} once, to see what they are")
+    progress.announce(f"booting the services of {Path(file.compose).name} once, to see what they are")
     named = [each for each in compose.formats() if file.system in ("", each.name)]
     formats = [each for each in compose.formats() if any(each is one or decides(each, one) for one in named)]
     with (
@@ -246,7 +246,7 @@ def _propose(
 ) -> None:
     """Rule 5.  Raises UsageError, which names the file, unless there is nothing to propose."""
     names = [one.name for one in trial.members.values()]
-    progress.log(f"{join_names(names)} are no system that Onethrone knows; killing each once, to see what they log")
+    progress.announce(f"{join_names(names)} are no system that Onethrone knows; killing each once to see what they log")
     servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
     ports = knowledge.common_ports({name: one for name, one in servers.items() if isinstance(one, RunningServer)})
     with progress.working("killing and restarting each member", usually_s=USUALLY_S):

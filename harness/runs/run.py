@@ -185,6 +185,11 @@ class RunOutcome:
         lines = [self.verdict.summary, report_in(self.folder.path) or str(self.folder.path)]
         if self.verdict.unconfirmed:
             lines.insert(1, f"Repeat it at your own settings: {confirm_command(self.folder.path)}")
+        return self.around("\n".join(lines))
+
+    def around(self, verdict: str) -> str:
+        """The text of a verdict, after the `failure` and before the `repair`."""
+        lines = [verdict]
         if self.interrupted:
             lines.insert(0, sentence(self.failure, ()))
         elif self.failure:
@@ -279,7 +284,9 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     check_actions()
     schedule, left_out = run_schedule.load_schedule(plan)
     if left_out:
-        progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
+        progress.announce(
+            f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}"
+        )
     if schedule is not None:
         system = system_of(plan)
         generator.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
@@ -377,7 +384,7 @@ class _Run:
                     self.about_draw = run_schedule.describe_draw(plan, system, ensemble, capabilities)
                 faults, capabilities = schedule, _needed_capabilities(capabilities, plan, system, schedule)
                 if left_out:
-                    progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
+                    progress.announce(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
             whole = WithServices(system, cluster.services)
             with (
@@ -416,12 +423,13 @@ class _Run:
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
+        self.progress.announce(f"testing {run.subject} on {plural(len(self.names), 'host')}, with seed {run.seed}")
         for line in run.assumptions:
-            self.progress.log(line)
+            self.progress.announce(line)
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
         if run.default_faults and (reason := why_no_bound(run)):
-            self.progress.log(f"this run cannot be valid: {reason.message}")
+            self.progress.announce(f"this run cannot be valid: {reason.message}")
         monitor = ClusterMonitor(
             recorder,
             self.names,
@@ -467,7 +475,7 @@ class _Run:
         if records and self.plan.nemesis.schedule:
             records = programs.compared(records, Path(self.plan.nemesis.schedule).parent)
         for record in (record for record in records if record.original_sha256):
-            self.progress.log(
+            self.progress.announce(
                 f"{record.name} is not the build that the original run had: its SHA-256 begins with "
                 f"{record.sha256[:16]}, not {record.original_sha256[:16]}"
             )
@@ -641,7 +649,7 @@ class Phases:
             try:
                 files.write_atomically(self.folder.schedule, recorded.to_json().encode())
             except OSError as error:
-                self.progress.log(f"the times of this run are not saved: {_describe_error(error, self.folder)}")
+                self.progress.announce(f"the times of this run are not saved: {_describe_error(error, self.folder)}")
 
     def showing_time_left(self, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
         """Show the schedule's time left, unless a terminal's live view already does."""
@@ -898,11 +906,11 @@ class Phases:
             for host, service in zip(self.cluster.services, self.system.profile().services, strict=False):
                 host_folders[host] = self.folder.service(service.startup.name)
         except OSError as error:
-            self.progress.log(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
+            self.progress.announce(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
         else:
             self.deployment.files.inspect(host_folders, max(5.0, deadline - time.monotonic()))
         for problem in () if reason else by_hosts(self.deployment.files.log_problems()).splitlines():
-            self.progress.log(f"warning: {problem}")
+            self.progress.announce(f"warning: {problem}")
         # Before logs are fetched, which may fill the disk.
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         value |= {"hindered": self.host_problems} if self.host_problems else {}

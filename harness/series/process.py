@@ -52,6 +52,7 @@ class _Request(msgspec.Struct):
     has_log: bool = True
     quiet: bool = False
     clock_start: float | None = None
+    verbose: bool = False
 
 
 class Ending(msgspec.Struct, omit_defaults=True):
@@ -104,7 +105,9 @@ class RunProcess(ChildProcess):
         trust.write(folder / PLAN, plan.to_toml())
         request = _Request(refuse_logs, report, ends_at_standstill)
         if display is not None:
-            request = replace(request, has_log=False, quiet=display.quiet, clock_start=display.clock_start)
+            request = replace(
+                request, has_log=False, quiet=display.quiet, clock_start=display.clock_start, verbose=display.verbose
+            )
         argv = ["run", str(folder), str(results.absolute()), msgspec.json.encode(request).decode()]
         super().__init__(argv, folder, deadlines.end_s, shares_stderr=not request.has_log)
         self._timer = PhaseTimer(plan, deadlines, self.allow)
@@ -169,6 +172,7 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
     from onethrone.harness.runs import options, run  # the parent needs neither
 
     progress = Progress(quiet=request.quiet, clock_start=request.clock_start)
+    progress.verbose = request.verbose
     with contextlib.ExitStack() as resources, progress.as_current():
         plan, _ = options.plan_of({"plan": folder / PLAN}, resources, default_lab=False)
         outcome = run.execute(

@@ -283,12 +283,12 @@ def resumable(
 ) -> Iterator[Series]:
     """The series of a command that has `--resume`.  If anything ends the block early, it logs how to continue."""
     with Series(folder.path, noun, progress, trust, jobs) as series:
-        progress.log(f"this {noun} is saved in {folder.path}")
+        progress.announce(f"this {noun} is saved in {folder.path}")
         try:
             with folder.in_progress(has_verdict=False):
                 yield series
         except BaseException:  # Ctrl-C, too: whatever ends the series, its runs so far can be resumed
-            progress.log(f"continue with: onethrone {command} --resume {shlex.quote(str(folder.path))}")
+            progress.announce(f"continue with: onethrone {command} --resume {shlex.quote(str(folder.path))}")
             raise
 
 

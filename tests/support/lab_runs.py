@@ -16,6 +16,9 @@ from tests.support.processes import ONETHRONE
 
 
 def onethrone(*arguments: str | Path, timeout_s: float = 240) -> subprocess.CompletedProcess[str]:
+    """A run shows every step and detail, which explains a failed test.  The journeys test the default output."""
+    if arguments[0] in ("run", "check"):
+        arguments = (*arguments, "-v")
     return subprocess.run(
         [*ONETHRONE, *map(str, arguments)], capture_output=True, text=True, timeout=timeout_s, check=False
     )

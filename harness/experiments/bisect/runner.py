@@ -52,7 +52,7 @@ class BisectRunner:
         self._series = series
         self._plan = with_schedule(plan, str(series.folder / SCHEDULE))
         self._progress = progress
-        self._log = progress.log
+        self._log = progress.announce
         self._took_s: list[float] = []
         self._at_once = 1
         self._update()

@@ -171,14 +171,14 @@ class Measurement:
     def _run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> tuple[Plan, Schedule]:
         plan, schedule = schedules.run_of(measured.plan, missing, len(self._records(measured)) + 1)
         left = self._time_left(schedule.duration_s / len(schedule.faults))
-        self._progress.log(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
+        self._progress.announce(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
         return plan, schedule
 
     def _probe(
         self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float
     ) -> tuple[Plan, Schedule]:
         sizes = ", ".join(tolerance_report.phrase(fault, size) for fault, size in dict.fromkeys(probes))
-        self._progress.log(f"{measured.system}: trying {sizes}; in all, {self._time_left(0.0)}")
+        self._progress.announce(f"{measured.system}: trying {sizes}; in all, {self._time_left(0.0)}")
         return schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
 
     def _count(self, ended: Ended) -> None:
@@ -186,12 +186,12 @@ class Measurement:
         self._add_time(system)
         try:
             if (record := ended.result()).failure:
-                self._progress.log(f"the harness failed in a run of {system}: {record.error}")
+                self._progress.announce(f"the harness failed in a run of {system}: {record.error}")
         except UnsupportedFaults as error:
             if not set(error.reasons) & set(self._plan.sized_faults):  # a fault that is timed must be possible
                 raise
             for fault, why in error.reasons.items():
-                self._progress.log(f"{system}: {fault} is not measured, because {why}")
+                self._progress.announce(f"{system}: {fault} is not measured, because {why}")
                 self._impossible[system, fault] = why
         self._write()
 

@@ -21,7 +21,7 @@ from onethrone.checker.results import Result, Valid, Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.report.incident import incident_text
-from onethrone.harness.report.next_steps import briefing
+from onethrone.harness.report.next_steps import brief
 from onethrone.harness.report.outputs.markdown import status_of
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
@@ -68,7 +68,7 @@ def _story(path: Path, verdict: Verdict) -> str:
     with warn_on_error(f"{path}: the story cannot be told"):
         if incident := incident_text.render(path, verdict):
             return f"\n{incident}"
-        return f"\n{briefing(path, verdict)}\n" if verdict.violations else ""
+        return f"\n{brief(path, verdict)}\n" if verdict.violations else ""
     return ""
 
 

@@ -48,7 +48,7 @@ class _ForwardedProgress(Progress):
         super().__init__(quiet=True)
         self._channel = channel
 
-    def log(self, text: harness.Text) -> None:
+    def log(self, text: harness.Text, *, is_detail: bool = True) -> None:
         super().log(text)
         self._channel.send({"log": harness.Message(text).spelled(harness.as_keyword)}, optional=True)
 

@@ -167,7 +167,7 @@ class NemesisDriver:
             if self._ends_within(0.0):
                 break
             if is_calm and entry.fault and (objection := self._objection()):
-                self._progress.log(f"{objection}, so no fault is injected")
+                self._progress.announce(f"{objection}, so no fault is injected")
                 break
             is_calm &= entry.step != START
             if entry.awaited_trigger:
@@ -348,7 +348,7 @@ class NemesisDriver:
         for line in filter(None, (_progress_line(op, self._election) for op in ops)):
             self._progress.log(line)
         for failure in given_up:
-            self._progress.log(f"{failure.message}; no more faults are injected")
+            self._progress.announce(f"{failure.message}; no more faults are injected")
         return [command for command in commands if not isinstance(command, RecordOp)]
 
     def _track(self, ops: list[RecordOp]) -> None:

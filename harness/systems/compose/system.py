@@ -393,11 +393,11 @@ class ComposeSystem(TomlSystem):
                 for key, value in self._assumed.settings.items()
                 if key.endswith(("_ms", "_s", "_limit", "_multiplier"))
             ]
-            yield f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
-            if self._assumed.deciders:
-                yield f"their failover is decided on {join_names([*self._assumed.deciders])}"
+            system = f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
+            deciders = [*self._assumed.deciders]
+            yield f"{system}; their failover is decided on {join_names(deciders)}" if deciders else system
             for claim in profile.claims:
-                if claim.kind == "within":
+                if claim.kind == "within" and claim.promise == "convergence":
                     yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"

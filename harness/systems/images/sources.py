@@ -149,7 +149,9 @@ def _from_registry(image: str, name: Reference, machine: str, pin: str, build: s
                 tree = at(pin)
                 progress.current().log(f"using {image} as `images` in the plan has it, {pin[:19]}")
             except UnavailableProgram as error:
-                progress.current().log(f"{pin[:19]} of the plan is not available, so the tag decides: {error.message}")
+                progress.current().announce(
+                    f"{pin[:19]} of the plan is not available, so the tag decides: {error.message}"
+                )
         try:
             tree = tree or _at_tag(image, name, machine, at)
         except UnavailableProgram as error:
@@ -177,7 +179,7 @@ def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]
         except UnavailableProgram:
             if not last:
                 raise
-            progress.current().log(f"{name.registry} did not confirm {image}, so it stays {last[:19]}")
+            progress.current().announce(f"{name.registry} did not confirm {image}, so it stays {last[:19]}")
             digest = last
         tree = at(digest)
         files.write_atomically(record, f'"{digest}"'.encode())

@@ -60,7 +60,7 @@ def install(package: str, version: str, host: Platform, folder: Path) -> Content
     subject = f"{package} {version}".strip()
     if not host.glibc:
         raise UnavailableProgram(f"{subject} from conda-forge needs glibc, which the host does not have")
-    progress.current().log(f"downloading {subject} from conda-forge")
+    progress.current().announce(f"downloading {subject} from conda-forge")
     answer = _solver(subject, package, host.machine, version=version, glibc=host.glibc, folder=str(folder))
     if "sha256" not in answer:
         raise no_such_release(package, version, "conda-forge", answer["releases"])

@@ -19,7 +19,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import onethrone
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.bisect.versions import select_releases
-from onethrone.harness.report.next_steps import KnownFinding, briefing, known_finding, next_steps
+from onethrone.harness.report.next_steps import KnownFinding, brief, known_finding, next_steps
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.systems.findings import FINDINGS
@@ -150,7 +150,7 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
 
 def test_the_terminal_gets_the_story_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
-    story, finding, step = briefing(folder, check(folder)).split("\n\n")
+    story, finding, step = str(brief(folder, check(folder))).split("\n\n")
     assert "forgot their term" in story
     assert "0.3.16" in finding
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
@@ -187,7 +187,7 @@ def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
     verdict_file.write(verdict, folder / "results.json")
     (folder / "schedule.json").write_text("{}")
     (folder / "plan.toml").write_text('promises = ["checks.py:no_put"]')
-    return briefing(folder, verdict)
+    return str(brief(folder, verdict))
 
 
 def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path) -> None:

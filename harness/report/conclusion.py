@@ -1,0 +1,144 @@
+"""The verdict as a terminal shows it: a few short lines, like the end of pytest's output.
+
+    Invalid: pysyncobj broke the promises durability and unique-leader.
+      Damage      Lost 35 of 164 acknowledged writes. Two leaders in term 1.
+      Tested      12 faults of 7 kinds, 4 failovers, 164 writes
+      Not tested  a long cut
+      Report      results/pysyncobj/20261230T180000Z/report.html
+      Next        onethrone shrink results/pysyncobj/20261230T180000Z
+
+A valid run has its longest outage in place of the damage, and an unknown one its first reason.  Of all that a run did
+not test, only the most important thing is named.  `Verdict.summary`, the report and `--json` have the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.checker import name_outages
+from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import format_duration
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.terminal import colored
+from onethrone.harness.report.doubts import doubts_of
+from onethrone.harness.report.formatting import truncate
+from onethrone.harness.report.next_steps import Briefing, brief
+from onethrone.harness.results.best_effort import report_in, warn_on_error
+from onethrone.harness.results.folder import resolve
+
+LISTED_MAX = 2
+"""Maximum number of promises, kinds of damage or kinds of fault in a line."""
+REASON_CHARS_MAX = 300
+
+_UNTESTED_PROMISES = {
+    "durability": "lost writes, since no write met a fault",
+    "gray-failures": "a lasting gray fault, such as a slow disk",
+    "stepping-down": "a {leader} that is cut off for long",
+    "availability": "whether writes succeed again in time",
+}
+"""The most important first.  Any other promise comes after these, by its name."""
+
+
+def conclusion(path: Path, verdict: Verdict, *, with_story: bool = True) -> str:
+    """The lines for a run's folder or a bare history, after the story of its worst violation."""
+    briefing = Briefing()
+    with warn_on_error(f"{path}: the story cannot be told"):
+        briefing = brief(path, verdict)
+    rows = {
+        "Reason": _reason(verdict),
+        "Damage": " ".join(filter(None, _damage(verdict))),
+        "Outage": _outage(verdict) if verdict.valid is True else "",
+        "Tested": ", ".join(_tested(verdict)),
+        "Not tested": next(_untested(verdict), ""),
+        "Report": report_in(resolve(path)) or "",
+        "Next": briefing.step.command if briefing.step else "",
+    }
+    lines = [colored(_result(verdict), verdict.valid)]
+    lines += [f"  {label:<10}  {text}" for label, text in rows.items() if text]
+    story = [briefing.story, briefing.finding] if with_story else []
+    return "\n\n".join(filter(None, [*story, "\n".join(lines)]))
+
+
+def _result(verdict: Verdict) -> str:
+    if verdict.valid is True:
+        return verdict.headline.removesuffix(verdict.cost_text).strip().removesuffix(".") + "."
+    loops = f" Also, {verdict.restart_loops}." if verdict.restart_loops else ""
+    if verdict.valid is False:
+        promises = list(dict.fromkeys(violation.promise for violation in verdict.worst_first))
+        return f"Invalid: {verdict.subject} broke the promise{'s' * (len(promises) > 1)} {_listed(promises)}.{loops}"
+    return f"Unknown: no verdict on {verdict.subject}. {doubts_of(verdict)[0].title}{loops}"
+
+
+def _listed(names: list[str]) -> str:
+    rest = len(names) - LISTED_MAX
+    return join_with_and([*names[:LISTED_MAX], f"{rest} more"] if rest > 1 else names)
+
+
+def _reason(verdict: Verdict) -> str:
+    if verdict.valid != "unknown":
+        return ""
+    first, *others = verdict.reasons
+    return truncate(first, REASON_CHARS_MAX) + (f" (and {plural(len(others), 'more reason')})" if others else "")
+
+
+def _damage(verdict: Verdict) -> Iterator[str]:
+    """What was harmed, whether that broke a promise or not."""
+    yield from (damage.text for damage in verdict.damage[:LISTED_MAX])
+    if (cost := verdict.failover_cost) and cost.is_harmed:
+        yield verdict.cost_text
+    yield verdict.fault_damage_text
+    yield name_outages.describe(verdict.name_outages)
+
+
+def _outage(verdict: Verdict) -> str:
+    longest, leader = verdict.longest, "holder" if verdict.election == THROUGH_LEASE else verdict.words.leader
+    times_s = {f"without a {leader}": longest.leaderless_s, "without a write": longest.without_write_s}
+    parts = [f"{format_duration(time_s)} {what}" for what, time_s in times_s.items() if time_s is not None]
+    return f"at most {', '.join(parts)}" if parts else ""
+
+
+def _tested(verdict: Verdict) -> Iterator[str]:
+    faults = verdict.counts.get("faults_verified", {})
+    kinds = f" of {len(faults)} kinds" if len(faults) > LISTED_MAX else f" ({', '.join(faults)})" * bool(faults)
+    yield plural(sum(faults.values()), "fault") + kinds
+    if verdict.failovers and verdict.valid is not True:  # else the first line has them
+        yield plural(verdict.failovers, "failover")
+    if changes := verdict.counts.get("changes", {}).get("decided"):
+        yield f"{plural(changes, 'change')} of members"
+    if writes := _acknowledged(verdict):
+        yield plural(writes, "write") + " (none lost)" * _kept_all(verdict)
+    if verdict.speedup > 1:
+        yield f"with timeouts divided by {verdict.speedup:g}"
+
+
+def _acknowledged(verdict: Verdict) -> int:
+    return next((result.stats.get("acknowledged", 0) for result in verdict.results if result.name == "durability"), 0)
+
+
+def _kept_all(verdict: Verdict) -> bool:
+    if cost := verdict.failover_cost:
+        return not (cost.is_harmed or verdict.fault_damage)
+    has_held = any(result.name == "durability" and result.status == "valid" for result in verdict.results)
+    return has_held and verdict.valid is True and not verdict.fault_damage
+
+
+def _untested(verdict: Verdict) -> Iterator[str]:
+    """The most important first.  A promise that the system does not make, or gives no data for, is not among them."""
+    promises = [result.name for result in verdict.results if result.status == "not tested"]
+    impossible, scenarios = verdict.untestable.faults, verdict.untestable.scenarios
+    if verdict.election != THROUGH_LEASE and not _acknowledged(verdict) and "durability" in verdict.untestable.promises:
+        yield f"writes: {verdict.untestable.promises['durability']}"
+    if verdict.kept_unsynced:
+        yield f"the loss of unsynced data in {next(iter(verdict.kept_unsynced))}"
+    yield from (
+        text.format(leader=verdict.words.leader) for name, text in _UNTESTED_PROMISES.items() if name in promises
+    )
+    yield from (f"the promise {name}" for name in promises)
+    if "long-cut" in scenarios:
+        yield "a long cut"
+    if scenarios:
+        yield f"{len(scenarios)} of {len(verdict.scenarios)} scenarios"
+    if impossible:
+        yield f"the fault{'s' * (len(impossible) > 1)} {_listed(list(impossible))}"
