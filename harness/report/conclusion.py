@@ -1,6 +1,6 @@
 """The verdict as a terminal shows it: a few short lines, like the end of pytest's output.
 
-    Invalid: pysyncobj broke the promises durability and unique-leader.
+    Invalid: pysyncobj broke the promise durability, and 1 more.
       Damage      Lost 35 of 164 acknowledged writes. Two leaders in term 1.
       Tested      12 faults of 7 kinds, 4 failovers, 164 writes
       Not tested  a long cut
@@ -29,7 +29,7 @@ from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 
 LISTED_MAX = 2
-"""Maximum number of promises, kinds of damage or kinds of fault in a line."""
+"""Maximum number of kinds of damage, or of fault, that a line names."""
 REASON_CHARS_MAX = 300
 
 _UNTESTED_PROMISES = {
@@ -66,8 +66,9 @@ def _result(verdict: Verdict) -> str:
         return verdict.headline.removesuffix(verdict.cost_text).strip().removesuffix(".") + "."
     loops = f" Also, {verdict.restart_loops}." if verdict.restart_loops else ""
     if verdict.valid is False:
-        promises = list(dict.fromkeys(violation.promise for violation in verdict.worst_first))
-        return f"Invalid: {verdict.subject} broke the promise{'s' * (len(promises) > 1)} {_listed(promises)}.{loops}"
+        worst, *others = dict.fromkeys(violation.promise for violation in verdict.worst_first)
+        more = f", and {len(others)} more" if others else ""
+        return f"Invalid: {verdict.subject} broke the promise {worst}{more}.{loops}"
     return f"Unknown: no verdict on {verdict.subject}. {doubts_of(verdict)[0].title}{loops}"
 
 
@@ -128,6 +129,8 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     """The most important first.  A promise that the system does not make, or gives no data for, is not among them."""
     promises = [result.name for result in verdict.results if result.status == "not tested"]
     impossible, scenarios = verdict.untestable.faults, verdict.untestable.scenarios
+    if verdict.valid == "unknown" and not verdict.failovers:
+        yield "a failover"
     if verdict.election != THROUGH_LEASE and not _acknowledged(verdict) and "durability" in verdict.untestable.promises:
         yield f"writes: {verdict.untestable.promises['durability']}"
     if verdict.kept_unsynced:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 import time
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,7 @@ from onethrone.harness.common import progress
 progress.REDRAW_EVERY_S = 0
 display = progress.Progress()
 with display.task(total=10):
-    display.log("seed [bold]2 failed")
+    display.announce("seed [bold]2 failed")
     display.update("3 of 10 [red]seeds\x1b[2J", completed=3)
     input()
 """
@@ -41,7 +42,8 @@ def test_a_pipe_gets_an_update_only_now_and_then(
 ) -> None:
     display = Progress()
     with display.task(total=3):
-        display.log("started")
+        display.announce("started")
+        display.log("a detail")
         display.update("1 of 3", completed=1)
         monkeypatch.setattr(progress, "LINE_EVERY_MAX_S", 0)
         display.update("2 of 3", completed=2)
@@ -61,11 +63,33 @@ def test_a_pipe_gets_news_sooner_than_the_same_update_again(
     assert lines == ["etcd: 1 valid; nats: 1 valid; about 5 s left", "etcd: 2 valid; about 5 s left"]
 
 
+def test_a_pipe_gets_few_lines_in_a_long_run_but_is_never_silent_for_long(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = [0.0]
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    display, times_s = Progress(), [0]
+    for second in range(3600):
+        now[0] = second
+        display.update("running")
+        times_s += [second] * len(capsys.readouterr().err.splitlines())
+    assert len([time_s for time_s in times_s[1:] if time_s <= 600]) <= 6
+    assert max(later - earlier for earlier, later in pairwise(times_s)) <= 300
+
+
+def test_a_display_within_a_verbose_one_prints_details(capsys: pytest.CaptureFixture[str]) -> None:
+    outer = Progress()
+    outer.verbose = True
+    with outer.as_current():
+        Progress().log("a detail")
+    assert "a detail" in capsys.readouterr().err
+
+
 def test_quiet_prints_nothing(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress, "LINE_EVERY_MAX_S", 0)
     display = Progress(quiet=True)
     with display.task():
-        display.log("started")
+        display.announce("started")
         display.update("half done")
     assert capsys.readouterr() == ("", "")
 
@@ -93,7 +117,7 @@ def test_a_pipe_gets_the_innermost_work_that_lasts_and_nothing_of_quick_work(
     with display.working("quick"):
         pass
     assert capsys.readouterr().err == ""
-    for name in ("BAR_AFTER_S", "TICK_S", "LINE_EVERY_S", "LINE_EVERY_MAX_S"):
+    for name in ("BAR_AFTER_S", "TICK_S", "NESTED_AFTER_S", "LINE_EVERY_MAX_S"):
         monkeypatch.setattr(progress, name, 0.01)
     with display.working("bisecting", usually_s=7500):
         with working("downloading", at_most_s=300):

@@ -1,0 +1,60 @@
+"""What a terminal shows of each kind of run by default."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.verdict import check
+from tests.journeys.command import onethrone
+from tests.journeys.kinds import KINDS
+from tests.support.paths import ROOT
+from tests.support.processes import ONETHRONE
+from tests.support.terminal import Terminal
+
+RUNS = ["own server on hosts", "simulated and valid", "real system", "fast", "many groups", "Compose file", "lease"]
+RUNS += ["primary", "primary with Sentinels", "changed members", "interrupted"]
+WORDS = {True: "Valid", False: "Invalid", "unknown": "Unknown"}
+
+
+@pytest.fixture(autouse=True)
+def in_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("kind", RUNS)
+def test_a_verdict_is_short_and_leads_on(kind: str) -> None:
+    run = KINDS[kind]()
+    verdict, output = check(run), onethrone("check", run).stdout
+    print(output)
+    result, *lines = output.split("\n\n")[-1].splitlines()
+    rows = dict(re.split(r"\s{2,}", line.strip(), maxsplit=1) for line in lines)
+    assert result.startswith(WORDS[verdict.valid])
+    assert verdict.subject in result
+    assert len(" ".join([result, *lines]).split()) <= 70
+    assert len(output.splitlines()) <= 18
+    assert {True: "Outage", False: "Damage", "unknown": "Reason"}[verdict.valid] in rows
+    assert rows["Next"].startswith("onethrone ")
+    assert not [name for name in verdict.untestable.promises if f"promise {name}" in output]
+    assert "\x1b" not in output
+
+
+def test_what_a_primary_lost_is_shown_although_it_is_valid() -> None:
+    runs = [KINDS[kind]() for kind in ("primary", "primary with Sentinels")]
+    harmed = [run for run in runs if (cost := check(run).failover_cost) and cost.lost]
+    assert harmed
+    for run in harmed:
+        output = onethrone("check", run).stdout
+        assert re.search(r"Damage .*(Lost|lacks) [\d,]+ of", output)
+        assert "none lost" not in output
+
+
+@pytest.mark.parametrize(("no_color", "is_red"), [("", True), ("1", False)])
+def test_a_terminal_gets_the_result_in_color(no_color: str, is_red: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NO_COLOR", no_color)
+    history = ROOT / "tests/histories/bad-deaf-leader-stays.jsonl"
+    with Terminal([*ONETHRONE, "check", str(history)], columns=120, rows=30) as terminal:
+        assert terminal.ended() == 1
+        assert ("\x1b[1;31mInvalid: " in terminal.sent) is is_red
