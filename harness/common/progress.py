@@ -40,8 +40,8 @@ LOG = logging.getLogger("onethrone")
 LINE_EVERY_S = 10.0
 LINE_EVERY_MAX_S = 300.0
 """Seconds between updates that are printed as lines: the time so far, within these limits.  With `verbose`, a tenth."""
-NESTED_AFTER_S = 5.0
-"""Seconds before work within other work is shown in its place."""
+SHOWN_AFTER_S = 5.0
+"""Seconds before work that blocks gets a line, or is shown in place of the work around it."""
 REPEAT_AFTER_S = 30.0
 """Minimum seconds between lines that differ only in the time left."""
 REDRAW_EVERY_S = 0.1
@@ -261,7 +261,6 @@ class Progress:
         work, done = Work(text, usually_s, at_most_s), threading.Event()
         ticker = threading.Thread(target=self._tick, args=(work, done), name="progress", daemon=True)
         if not self._works and not self.quiet:
-            self._shown_at = time.monotonic()
             ticker.start()
         self._works.append(work)
         try:
@@ -274,11 +273,11 @@ class Progress:
                 ticker.join(BAR_AFTER_S)  # it may be stuck at a terminal that takes no output
 
     def _tick(self, outermost: Work, done: threading.Event) -> None:
-        if done.wait(BAR_AFTER_S):
+        if done.wait(BAR_AFTER_S if self.terminal else SHOWN_AFTER_S):
             return
         with self._bar_shown(None if outermost.share is None else 100):
             while not done.wait(TICK_S):
-                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= NESTED_AFTER_S))[-1]
+                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= SHOWN_AFTER_S))[-1]
                 percent = None if work.share is None else int(100 * work.share)
                 self.update(work.text if percent is None else f"{work.text}: {percent} %", percent, work.left)
 
