@@ -70,11 +70,11 @@ nav:
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md
-  - Explanation: [limits.md, judging.md, findings.md, forty-incidents.md, hunt.md]
+  - Explanation: [limits.md, judging.md, findings.md, forty-incidents.md]
   - Our own server and its simulator:
       - node/simulation.md
       - node/bugs.md
       - node/protocol.md
       - node/states.md
       - node/deviations.md
-  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md, testing-the-checkers.md, recall.md]
+  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md, recall.md]

@@ -1,4 +1,4 @@
-"""Details of the checkers that mutation testing showed to be untested (docs/testing-the-checkers.md)."""
+"""Details of the checkers that mutation testing showed to be untested (CONTRIBUTING.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Limits and rare paths of the checkers that mutation testing showed to be untested (docs/testing-the-checkers.md)."""
+"""Limits and rare paths of the checkers that mutation testing showed to be untested (CONTRIBUTING.md)."""
 
 from __future__ import annotations
 

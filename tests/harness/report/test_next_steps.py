@@ -107,7 +107,7 @@ def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -
 
 def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
     sections = dict(re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", (ROOT / "docs/findings.md").read_text(), re.MULTILINE))
-    others = {"Replayed incidents", "Attempts that failed", "Overlaps that are no bugs"}
+    others = {"Other findings", "Replayed incidents", "Attempts that failed", "Overlaps that are no bugs"}
     assert set(sections) - others == {finding.title for finding in FINDINGS}
     for finding in FINDINGS:
         assert all(fact in sections[finding.title] for fact in (*finding.fixed_in, finding.url))
