@@ -110,9 +110,6 @@ lock: $(TOOLS) ## The two lock files, from pyproject.toml
 recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journeys start from (10 minutes)
 	$(BIN)/python -m tests.journeys.record
 
-failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md; needs a quiet machine (80 minutes, resumable)
-	$(BIN)/python -m tests.findings.failover
-
 # ---- Steps of the targets above
 
 # Tests on a lab mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and the

@@ -51,7 +51,6 @@ nav:
       - leases.md
       - membership.md
       - failover.md
-      - choosing-a-timeout.md
       - report.md
       - reproducing.md
       - incidents.md

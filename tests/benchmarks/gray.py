@@ -1,4 +1,4 @@
-"""Which gray faults a system survives: the table in docs/systems.md, "Gray faults".
+"""Which gray faults a system survives, as a table.
 
     make suite NAME=gray
     python -m tests.benchmarks.gray --system etcd/pre_vote=true

@@ -9,10 +9,8 @@ import pytest
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import host_names
-from tests.findings import failover
 from tests.findings.__main__ import PAGE, RowError, control, measure, note, schedule_of
 from tests.findings.rows import FINDINGS, HERE
-from tests.support.failover_results import measured, row
 
 
 @pytest.mark.system  # checking a plan looks for its system's release
@@ -52,13 +50,3 @@ def test_a_row_fails_unless_only_its_own_runs_have_the_symptom(
     (tmp_path / "etcd-slow-disk").mkdir()
     with pytest.raises(RowError, match=error):
         measure("etcd-slow-disk", 2, tmp_path)
-
-
-def test_a_measurement_of_failover_replaces_the_first_table_of_its_page_and_nothing_else() -> None:
-    page = failover.PAGE.read_text(encoding="utf-8")
-    changed = failover.written(page, measured(row([900.0, 1100.0], "nats")))
-    assert "without a leader       2  900 ms" in changed
-    assert failover.written(changed, measured(row([900.0, 1100.0], "nats"))) == changed
-    before, after = page.split("- **Without a leader**"), changed.split("- **Without a leader**")
-    assert before[1] == after[1]
-    assert before[0].partition("```")[0] == after[0].partition("```")[0]
