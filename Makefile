@@ -107,6 +107,9 @@ lock: $(TOOLS) ## The two lock files, from pyproject.toml
 	$(LOCK) --extra dask --extra dev --extra docs -o requirements.lock
 	$(LOCK) --no-annotate --constraint requirements.lock -o requirements-runtime.lock
 
+reference: $(TOOLS) ## The tables of commands, plan keys, faults, scenarios and promises in docs/
+	$(BIN)/python -m tests.support.reference
+
 recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journeys start from (10 minutes)
 	$(BIN)/python -m tests.journeys.record
 

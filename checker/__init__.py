@@ -2,7 +2,7 @@
 
     history  ->  table of facts  ->  promises  ->  findings  ->  verdict
 
-Start at `verdict.check`.  docs/history.md specifies the format, and docs/judging.md the rules.
+Start at `verdict.check`.  docs/history.md specifies the format, and docs/judging.md the model.
 
     history, schema            the file, and the values of its ops as types
     facts                      the table: what surely holds, what may hold, and what is in doubt

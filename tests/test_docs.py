@@ -20,9 +20,9 @@ import pytest
 
 from onethrone import pytest_plugin
 from onethrone.harness.cli.commands import onethrone as program
-from onethrone.harness.plan.schema import Plan
 from onethrone.nemesis import schedule
 from onethrone.nemesis.faults import Fault
+from tests.support import reference
 
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("node", "nemesis", "checker", "harness", "tests", "docs", "tools")
@@ -151,12 +151,10 @@ def documented_keys(section: str) -> set[str]:
     return set(re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE))
 
 
-def test_the_reference_of_plans_has_every_key() -> None:
-    top, *sections = re.split(r"^### `\[(\w+)\]`", (ROOT / "docs/plans.md").read_text(encoding="utf-8"), flags=re.M)
-    tables = dict(zip(sections[::2], sections[1::2], strict=True))
-    assert documented_keys(top) | set(tables) == set(Plan.__struct_fields__) - {"system_settings"}
-    for name, section in tables.items():
-        assert documented_keys(section) == set(getattr(Plan(), name).__struct_fields__), name
+def test_the_generated_tables_are_current() -> None:
+    text = "".join(page.read_text(encoding="utf-8") for page in reference.PAGES.values())
+    assert [header for header in reference.tables() if header not in text] == []
+    assert text.splitlines() == reference.updated(text).splitlines(), "run: make reference"
 
 
 def test_the_reference_of_schedules_has_every_key() -> None:

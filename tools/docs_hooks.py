@@ -17,6 +17,12 @@ from mkdocs.structure.pages import Page
 ROOT = Path(__file__).parents[1]
 LINK = re.compile(r"\]\(([\w./-]+)")
 EXAMPLES = re.compile(r"<p>((?:onethrone|source) .*?)</p>", re.DOTALL)
+HELP = """
+::: mkdocs-click
+    :module: onethrone.harness.cli.commands
+    :command: onethrone
+    :depth: 1
+"""
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -35,7 +41,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    """On the site, docs/ and the top of the repository are one folder."""
+    """On the site, docs/ and the top of the repository are one folder, and commands.md has every command's help."""
+    markdown += HELP if page.file.src_uri == "commands.md" else ""
     to_docs = "../" * page.file.src_uri.count("/")
     return markdown.replace(f"]({to_docs}../", f"]({to_docs}").replace(f"]({to_docs}docs/", f"]({to_docs}")
 

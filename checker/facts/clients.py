@@ -1,4 +1,4 @@
-"""The ops of clients, and their classes (docs/judging.md, "Clients").
+"""The ops of clients, and their classes.
 
 All clients run in the controller.  So their times have no error, and the order of the file is their order.  The *class*
 of an op is all that a promise about time knows of it:

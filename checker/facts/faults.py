@@ -1,4 +1,4 @@
-"""What the nemesis did, as facts (docs/judging.md, "Faults").
+"""What the nemesis did, as facts.
 
 The model.  The checker knows no fault by name.  Each op lists the fault's *effects*, and each effect is a fact:
 

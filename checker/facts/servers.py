@@ -1,4 +1,4 @@
-"""What servers report about themselves, as facts (docs/judging.md, "Servers").
+"""What servers report about themselves, as facts.
 
     stopped       its process does not run
     booting       it runs, and has not reported a state since it started

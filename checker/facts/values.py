@@ -1,4 +1,4 @@
-"""What clients wrote and read in the workload of unique values (docs/judging.md, "Values").
+"""What clients wrote and read in the workload of unique values.
 
 The model is that of Jepsen's set test.  Clients `create` numbers, each once.  A `read` looks for one of them, and a
 `read-all` lists all that one server has.  Every function here takes the run's table.

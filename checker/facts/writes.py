@@ -1,4 +1,4 @@
-"""When clients tried to write, and when they succeeded (docs/judging.md, "Clients").
+"""When clients tried to write, and when they succeeded.
 
 Only the class of an op matters here (`checker.facts.clients`), so every workload has these facts.  An *attempt* is a
 write, or a writer's failed connection.  A conditional write that was refused (`fail`) is none: it shows nothing.

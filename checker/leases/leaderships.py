@@ -1,4 +1,4 @@
-"""Divides each candidate's acts into leaderships (docs/judging.md, "Leaderships").
+"""Divides each candidate's acts into leaderships.
 
 A leadership is one time as the leader, as far as the candidate's own lines show it.  It is *announced* if it has a
 `lead` or a token.  A *silence* is a gap between two acts that is longer than the lease's pace.  A leadership ends:

@@ -1,6 +1,6 @@
 """Promise `epochs`: a server's accepted and current epoch never decrease, and current never exceeds accepted.
 
-These are acceptedEpoch and currentEpoch in ZAB, and currentTerm in Raft (docs/judging.md, "epochs").
+These are acceptedEpoch and currentEpoch in ZAB, and currentTerm in Raft.
 `checker.promises.commitments` says which of them a server has to remember when it dies.
 
 The rules:

@@ -1,4 +1,4 @@
-"""Promise `evidence`: every established leader shows the quorums that ZAB requires (docs/judging.md, "evidence").
+"""Promise `evidence`: every established leader shows the quorums that ZAB requires.
 
     votes            who voted for it                due once it is established, or if it showed any and then gave up
     epoch_acks       who acknowledged its epoch      due once it is established

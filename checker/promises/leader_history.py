@@ -1,7 +1,7 @@
 """Promise `leader-history`: the history of an established leader is at least as good as that of some quorum.
 
-This is ZAB's discovery phase, and the election restriction in section 5.4.1 of the Raft paper (docs/judging.md,
-"leader-history").  It gives the leader every committed transaction, since a quorum has each and two quorums overlap.
+This is ZAB's discovery phase, and the election restriction in section 5.4.1 of the Raft paper.  It gives the
+leader every committed transaction, since a quorum has each and two quorums overlap.
 
 A leader reports its `own` (current epoch, last zxid), and that pair for each of its `epoch_acks`.  The leader and the
 servers whose pair is not greater than its own have to be a quorum:

@@ -1,6 +1,6 @@
 """Promise `stored`: a server that died left on its disk the epochs and the vote that it had acted on.
 
-This is the persistent state in figure 2 of the Raft paper (docs/judging.md, "stored").  It catches a missing sync at
+This is the persistent state in figure 2 of the Raft paper.  It catches a missing sync at
 the first kill.  `checker.promises.commitments` says which reports the disk has to keep; it may also hold later ones.
 
 A `stored` is compared only if the host's previous report is `stopped`.  While the server runs, the order between its

@@ -1,6 +1,6 @@
 """Promise `votes`: within an epoch a server's vote, once given, neither changes nor vanishes.
 
-This is section 5.2 of the Raft paper (docs/judging.md, "votes").  The vote that counts is `granted`, which gives an
+This is section 5.2 of the Raft paper.  The vote that counts is `granted`, which gives an
 epoch to a leader.  Pre-votes and the votes of ZooKeeper's fast leader election grant nothing.
 `checker.promises.commitments` says which votes a server has to remember when it dies.
 

@@ -18,13 +18,13 @@ class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     unit: str = ""
     """The systemd unit that runs the server."""
     container: str = ""
-    """The container of docker or podman."""
+    """Or its Docker or Podman container."""
     pid_file: str = ""
-    """The file that holds the number of its process."""
+    """Or the file with its process id."""
     start: str = ""
-    """With `pid_file`: the command that starts the server again.  Without one, it is never killed."""
+    """With `pid_file`, the command that restarts it.  Without one, it is never killed."""
     log: str = ""
-    """The file that the server logs to; empty: the journal of the unit, or the log of the container."""
+    """Its log file.  Default: the unit's journal, or the container's log."""
 
     @property
     def enabled(self) -> bool:

@@ -41,32 +41,31 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the servers run."""
 
     make: str = ""
-    """Which hosts to make, as `--hosts` takes it: "lab:5"; empty means that `names` are hosts that exist."""
+    """Throwaway hosts to create, such as "lab:5"."""
     simulated: int = 0
-    """The number of servers, in the plan that a simulated run saves.  On hosts, that plan gets a lab of this size."""
+    """The number of servers of a simulated run.  On hosts, its plan gets a lab of this size."""
     names: tuple[str, ...] = ()
+    """Existing hosts, in place of `make`."""
     spares: Annotated[int, msgspec.Meta(ge=0, le=HOSTS_MAX)] | None = None
-    """The least number of hosts that are no members at the start.  They are made besides those of `make`, or they are
-    the last of `names`.  A run raises it to what its schedule needs."""
+    """Minimum number of spare hosts: besides those of `make`, or the last of `names`."""
     ssh_config: str = ""
-    """The OpenSSH config that knows `names`; empty is the user's own."""
+    """The OpenSSH config.  Default: your own."""
     allowed: tuple[str, ...] = ()
-    """The hosts that faults may hit though Onethrone did not make them (`harness.runs.consent`)."""
+    """The existing hosts that faults may hit (`harness.runs.consent`)."""
     allow_host_clock: bool = False
     """Whether faults may set the hosts' own clocks (`harness.hosts.clock_permission`)."""
     network: str = ""
-    """The network in which hosts reach each other, as "10.99.0.0/24"; empty: it is found by trying."""
+    """The network in which hosts reach each other, such as "10.99.0.0/24".  Default: found by trying."""
     addresses: dict[str, str] = msgspec.field(default_factory=dict)
-    """By host, the address that its peers use; of a host that is not in it, `network` says."""
+    """By host, the address that its peers use."""
     power_command: str = ""
-    """The command that has power over whole hosts that exist (`harness.hosts.power_command.client`); empty: nobody
-    has."""
+    """A command that freezes hosts and cuts their power (`harness.hosts.power_command.client`)."""
     ssh: SshTransport = "paramiko"
-    """Whose connections are used: paramiko's, or OpenSSH's own for configs of which paramiko cannot do everything."""
+    """"openssh" connects with the system's `ssh`."""
     directory: str = STATE_DIRECTORY
-    """Where on each host a run keeps its files, in a folder of its own."""
+    """Where runs keep their files on each host."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
-    """By host, the system of its server, where that is not the plan's `system`."""
+    """By host, a different system than the plan's."""
 
 
 def address_problems(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[Problem]:

@@ -52,12 +52,13 @@ class EnsemblePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Who takes part.  How the servers are configured is the system's own table."""
 
     observers: tuple[str, ...] = ()
-    """Hosts whose servers take part without a vote."""
+    """Hosts whose servers have no vote."""
     groups: tuple[tuple[str, ...], ...] = ()
-    """Hierarchical quorums: each group's hosts; empty is majority quorums."""
+    """For hierarchical quorums, the hosts of each group."""
     weights: dict[str, Annotated[int, Meta(ge=0)]] = msgspec.field(default_factory=dict)
+    """By host, its weight in its group.  Default: 1."""
     bug: str = ""
-    """A planted bug, for tests of the harness itself; empty is the correct server."""
+    """A planted bug, for our own server."""
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
@@ -67,55 +68,55 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How long things may take, in seconds."""
 
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
-    """The limit from the first established leader to the end of full recovery.  None: the system's default."""
+    """The time from the first leader to the end of full recovery.  Default: the system's."""
     start_s: UpToADay = 60.0
-    """For the hosts, injectors and servers to be up."""
+    """The deadline for the servers to start and elect a leader."""
     collect_s: UpToADay = 60.0
-    """For final reads, stopping, and fetching what the hosts hold."""
+    """The deadline for final reads, stopping, and fetching files."""
     speedup: Speedup = 1.0
-    """The factor by which the system's timeouts are divided (`harness.plan.speedup`)."""
+    """Divides the system's timeouts (`harness.plan.speedup`)."""
 
 
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What goes wrong."""
 
     kinds: tuple[str, ...] = ()
-    """The kinds of fault to draw from; empty is every usual kind that the hosts can do."""
+    """The kinds of fault to draw.  Default: the usual ones."""
     heal_after_s: UpToADay = 30.0
     """How long a host keeps its faults without contact with the controller."""
     schedule: str = ""
-    """A schedule to run as it is, instead of one drawn from the seed."""
+    """A schedule to run in place of a drawn one."""
     repeat: Repeat = "conditions"
-    """How to run a schedule that has conditions: by those, or by the times that its run recorded."""
+    """Whether to repeat a schedule by its conditions, or by its recorded "times"."""
     scenarios: tuple[str, ...] | None = None
-    """The scenarios to draw (`nemesis.scenarios`).  None: all."""
+    """The scenarios to draw (`nemesis.scenarios`).  Default: all."""
     max_down: MaxDown | None = None
-    """Maximum number of servers that are broken, or have not rejoined.  None: whatever the schedule wants."""
+    """Maximum number of servers that are down or have not rejoined."""
     never: tuple[str, ...] = ()
-    """Hosts on which no fault does anything."""
+    """Hosts that no fault touches."""
     settle_s: UpToADay | None = None
-    """Before each fault and each phase, wait until every server follows one leader, at most this long.  The rest of
-    the schedule is delayed by as much.  None: no waiting."""
+    """Before each fault and phase, wait up to this long until every server follows one leader."""
     latency_s: Latency | None = None
-    """How late every packet between two hosts is, for the whole run (`harness.plan.latency`)."""
+    """The delay of every packet between two hosts (`harness.plan.latency`)."""
     jitter_s: Jitter | None = None
     """How much that latency varies."""
     low_thresholds: bool | None = None
-    """Whether the system's thresholds for snapshots and batches are lowered (`harness.plan.thresholds`)."""
+    """Whether to lower the system's thresholds for snapshots and batches (`harness.plan.thresholds`)."""
 
 
 class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What clients do."""
 
     workers: Annotated[int, Meta(gt=0, le=MAX_WORKERS)] = 3
+    """The number of clients that write.  Each server has at least one."""
     rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] | None = None
-    """Operations a second, of all clients together.  None: it depends on the clients (`ClientSpec.lightweight`)."""
+    """Operations a second, of all clients together.  The default depends on the clients (`ClientSpec.lightweight`)."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
-    """A worker gives up on an operation without an answer after this long.  None: after 2 s; in a fast run, 1 s."""
+    """How long a client waits for an answer.  Default: 2 s; in a fast run, down to 1 s."""
     client: str | None = None
-    """A class of your own (`harness.plan.custom`), or "none" for no clients.  None: the system's clients."""
+    """Your own class, as FILE.py:CLASS (`harness.plan.custom`), or "none" for no clients."""
     writes: tuple[str, ...] | None = None
-    """The operations of your class that write.  None: those with customary names, such as put."""
+    """The operations of your class that write.  Default: customary names, such as put."""
 
     @property
     def custom_client(self) -> str:
@@ -136,10 +137,15 @@ class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Bounds in seconds that replace those that the system claims; 0 is the system's.  And limits for a primary."""
 
     convergence_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
+    """How long a healthy majority may be without a leader."""
     stepping_down_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
+    """How long a leader may go on without a quorum."""
     lost_writes: LostWrites | None = None
+    """How many acknowledged writes a primary may lose."""
     lost_writes_s: LimitSeconds | None = None
+    """How long a window of lost writes may be."""
     two_primaries_s: LimitSeconds | None = None
+    """How long two primaries may take writes."""
 
 
 ANY_TEXT = r"(?s:.*)"

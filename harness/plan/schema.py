@@ -57,17 +57,19 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A run, before it happens."""
 
     name: str = ""
-    """The folder of its runs under the results folder; empty is the system's name."""
+    """Its folder in the results.  Default: the system's name."""
     seed: Seed = 0
+    """The seed of the schedule."""
     system: str = registry.DEFAULT
+    """The system under test."""
     system_settings: SystemSettings | None = None
     """The system's own settings; None where all of them are its defaults."""
     promises: tuple[str, ...] | None = None
-    """Custom promises, as references (`harness.plan.custom`)."""
+    """Custom promises, as FILE.py:NAME (`harness.plan.custom`)."""
     known_limits: tuple[KnownLimit, ...] | None = None
-    """Gray faults under which an outage leaves the run valid, besides those that the system lists."""
+    """Gray faults under which an outage leaves the run valid."""
     images: tuple[str, ...] | None = None
-    """The digests that tags had in a registry, as `NAME:TAG@sha256:HASH`.  A run adds them, and a rerun obeys them."""
+    """Digests of images, as `NAME:TAG@sha256:HASH`.  A run adds them, and a rerun uses them."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

@@ -2,7 +2,7 @@
 
 Targets: strace, attached to the server, sees each sync take the delay longer, within 15 % or 10 ms.  And beside a
 cluster without the supervisor, one with it loses under 5 % of its writes a second.  Where a system misses that because
-it syncs for each write, the test still bounds the loss; docs/faults.md has the figures.  Both work without root.
+it syncs for each write, the test still bounds the loss.  Both work without root.
 """
 
 from __future__ import annotations

@@ -92,11 +92,6 @@ def test_every_f_effect_and_promise_is_documented() -> None:
     assert [kind for kind in {*ON_HOSTS, *ON_LINKS, "names"} - {"name"} if f'{{"{kind}": ' not in PAGE] == []
 
 
-def test_each_promise_has_its_rule_in_the_order_of_the_results() -> None:
-    sections = re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)
-    assert sections == list(catalog.promises())
-
-
 def test_every_section_that_the_checker_cites_exists() -> None:
     headings = {(name, title) for name, text in PAGES.items() for title in re.findall(r"(?m)^#+ `?([^`\n]+)`?$", text)}
     source = " ".join(word for file in Path(checker.__path__[0]).rglob("*.py") for word in file.read_text().split())

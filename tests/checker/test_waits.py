@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from onethrone.checker import catalog
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.long_story import EVERYONE, answer, judged, led
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
@@ -531,13 +530,6 @@ def test_an_outage_means_nothing_only_without_a_standing_leader_and_without_a_cl
     verdict = judged(outage(60, unjudged=unjudged, standing_leader=standing_leader), tmp_path)
     assert verdict.summary.startswith(start)
     assert ("time without a leader" in verdict.summary) == (start != "Valid:")
-
-
-def test_the_page_lists_every_code_with_its_promise_and_severity() -> None:
-    rows = (Path(__file__).parents[2] / "docs" / "judging.md").read_text().splitlines()
-    for code in catalog.violation_types():
-        promise, severity = catalog.promise_of(code), catalog.severity_of(code)
-        assert any(f"`{code}`" in row and f"| `{promise}` | {severity} |" in row for row in rows), code
 
 
 def falling_leaders(led_s: float, leaders: int = 3, **run: Any) -> Story:

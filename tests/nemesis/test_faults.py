@@ -21,7 +21,7 @@ from onethrone.nemesis.faults import (
 )
 from onethrone.nemesis.kinds.interface import EFFECTS, by_sender
 from onethrone.nemesis.targets import ClusterView
-from tests.nemesis import fault_tables
+from tests.support import reference
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
 ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3"]}
@@ -182,15 +182,9 @@ def test_every_kind_has_its_action_its_fault_model_and_an_effect_that_the_checke
     assert set(EFFECTS) == {*ON_HOSTS, *ON_LINKS} - {"name"}
 
 
-def test_the_tables_in_the_docs_are_what_the_code_says() -> None:
-    text = "".join(page.read_text(encoding="utf-8") for page in fault_tables.PAGES)
-    assert [header for header in fault_tables.tables() if header not in text] == []
-    assert text == fault_tables.updated(text), "run: python -m tests.nemesis.fault_tables"
-
-
 def test_the_page_on_faults_says_what_each_capability_takes() -> None:
-    table = fault_tables.PAGES[0].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
-    documented = {line.split("`")[1] for line in table.splitlines()[2:]}
+    table = reference.PAGES["faults"].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
+    documented = {name for line in table.splitlines()[2:] for name in line.split("|")[1].split("`")[1::2]}
     assert documented == BACKENDS.keys()
 
 

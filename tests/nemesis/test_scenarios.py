@@ -14,7 +14,6 @@ from onethrone.nemesis.scenarios import LONG_CUT_S, SCENARIOS, Scenario, Sign, s
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.script import CRASH, CUT, ELECTED, LOOKING, SUPPORTING, Context, Primary, Script
 from onethrone.nemesis.timeline import WAIT, ScheduleCursor, entries, timed
-from tests.support.paths import ROOT
 from tests.support.storms import draw
 
 EVENTS = (LOOKING, ELECTED, "snapshot")
@@ -45,7 +44,7 @@ def test_a_storm_is_a_valid_schedule_of_the_allowed_kinds(
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_each_scenario_can_be_chosen_and_cut_down_and_is_documented(name: str) -> None:
+def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
     context = FULL._replace(servers=5, kinds=[*FULL.kinds, *SCENARIOS[name].introduces])
     context = context if SCENARIOS[name].suits(context) else context._replace(servers=2, primary=Primary(3, agent="a"))
     drawn = storm.draw(1, context, 40.0, chosen=[name])
@@ -53,7 +52,6 @@ def test_each_scenario_can_be_chosen_and_cut_down_and_is_documented(name: str) -
     assert set(names(drawn)) <= {name, "random-faults"}
     for schedule in (drawn, drawn.stretched(0.2), drawn.only(drawn.faults[1::2])):
         parse(schedule.to_json())
-    assert f"| `{name}` | {SCENARIOS[name].doc} |" in (ROOT / "docs/scenarios.md").read_text()
 
 
 def test_every_scenario_comes_once_before_any_comes_twice_and_some_overlap() -> None:

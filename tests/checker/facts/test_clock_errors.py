@@ -1,7 +1,7 @@
 """An error in the time of a report accuses nobody, as long as the report states it.
 
 The referee cannot show that: it reads the same page as the checkers.  The simulator can, since it knows the true times.
-The stories below test each rule of docs/judging.md about such errors, on both sides of its boundary.
+The stories below test each rule about such errors, on both sides of its boundary.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The referee: a second, naive reading of docs/judging.md.  It imports nothing from the product.
+"""The referee: a second, naive reading of the checker's docstrings.  It imports nothing from the product.
 
 The checker computes with intervals.  The referee cuts time at every op, and asks of each piece what surely holds and
-what may hold.  It finds a majority by trying all subsets.  Where the page leaves a detail out, it accepts several
+what may hold.  It finds a majority by trying all subsets.  Where a rule leaves a detail out, it accepts several
 outcomes.  It does not ask whether a promise was tested, and knows neither sentences nor figures.
 
     answers      the outcomes that it accepts

@@ -24,7 +24,7 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, check, check_actions, default_kinds, resolve
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.targets import ClusterView
-from tests.nemesis import fault_tables
+from tests.support import reference
 from tests.support.documented_fault import KIND, checkout_with_the_kind, registered_kind
 from tests.support.simulated import Ensemble
 from tests.support.storms import draw
@@ -102,7 +102,7 @@ def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -
 def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
     op = Op(0, 1, "nemesis", "ok", kind, resolve(FAULT, VIEW, seed=1).value("start"))
     assert "the links between n1 and n2 are without a route" in describe_op(op)
-    assert f"| `{kind}` |" in fault_tables.updated(fault_tables.PAGES[0].read_text(encoding="utf-8"))
+    assert f"| `{kind}` |" in reference.updated(reference.PAGES["faults"].read_text(encoding="utf-8"))
 
 
 def test_the_simulator_refuses_a_kind_without_a_simulation_and_never_draws_it() -> None:

@@ -1,0 +1,128 @@
+"""The tables of the reference pages, made from the declarations in the code.  `make reference` renews them.
+
+A table is known by its header line.  To add one, add its header and rows to `tables`, and write that header in a page.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import itertools
+import json
+import re
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from onethrone.checker import catalog
+from onethrone.checker.vocabulary import ZAB
+from onethrone.harness import Option
+from onethrone.harness.cli import commands
+from onethrone.harness.plan.options import OPTIONS
+from onethrone.harness.plan.schema import Plan
+from onethrone.nemesis import grudges, targets
+from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
+from onethrone.nemesis.kinds.interface import PORT, Param, When
+from onethrone.nemesis.scenarios import SCENARIOS, Among
+from tests.support.paths import ROOT
+
+PAGES = {
+    name: ROOT / f"docs/{name}.md" for name in ("commands", "faults", "judging", "plans", "scenarios", "schedules")
+}
+WHEN_FIELDS = {
+    "event": "the event",
+    "server": "whose event: a target; by default any server",
+    "nth": "how many times that server has to report it",
+    "after_ms": "milliseconds from the event to the fault",
+    "within_s": "seconds from `at` in which the event has to come",
+    "blocks": "with `true`, the rest of the schedule waits for the event too",
+}
+
+Row = tuple[str, ...]
+
+
+def tables() -> dict[str, list[Row]]:
+    """The rows of each table, by its header."""
+    return {
+        "| command | purpose |": [(f"`{name}`", summary) for name, summary in commands._SUMMARIES.items()],
+        "| kind | what goes wrong | needs | parameters |": [
+            (f"`{kind.name}`", kind.doc, kind.needs, _params(kind.params)) for _, kind in sorted(KINDS.items())
+        ],
+        "| target | which servers |": _first_lines(targets.TARGETS),
+        "| shape | which links |": _first_lines(grudges.SHAPES),
+        "| field of `when` | meaning |": [(f"`{name}`", doc + _when_bounds(name)) for name, doc in WHEN_FIELDS.items()],
+        "| scenario | what happens |": [
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS in one.among
+        ],
+        "| scenario | what happens to a primary |": [
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
+        ],
+        "| promise | statement | codes of its violations |": list(_promises()),
+        "| key of a plan | meaning |": list(_plan_keys(Plan(), "")),
+        **{f"| key in `[{name}]` | meaning |": list(_plan_keys(table, f"{name}.")) for name, table in _plan_tables()},
+    }
+
+
+def updated(page: str) -> str:
+    """The text of a page, with today's rows in each of these tables."""
+    lines = {header: "".join(f"| {' | '.join(row)} |\n" for row in rows) for header, rows in tables().items()}
+    table = re.compile(rf"^({'|'.join(map(re.escape, lines))})\n([-|]+)\n(?:\|.*\n)*", re.MULTILINE)
+    return table.sub(lambda match: f"{match[1]}\n{match[2]}\n{lines[match[1]]}", page)
+
+
+def _params(params: Mapping[str, Param]) -> str:
+    return "; ".join(_param(name, param) for name, param in params.items() if param != PORT)
+
+
+def _param(name: str, param: Param) -> str:
+    choices = f" ({', '.join(param.choices)})" if param.choices else ""
+    return f"`{name}`: {param.doc}{choices}" if param.optional else f"**`{name}`**: {param.doc}{choices}"
+
+
+def _when_bounds(name: str) -> str:
+    low, high = WHEN_BOUNDS.get(name, (0, 0))
+    return f" ({low:g} to {high:g}; default {msgspec.structs.asdict(When(''))[name]:g})" if high else ""
+
+
+def _first_lines(functions: Mapping[str, object]) -> list[Row]:
+    return [(f"`{name}`", (inspect.getdoc(value) or "").splitlines()[0]) for name, value in functions.items()]
+
+
+def _promises() -> Iterator[Row]:
+    for module, promise in zip(catalog.MODULES, catalog.promises().values(), strict=True):
+        by_severity = itertools.groupby(promise.violation_types, lambda kind: kind.severity)
+        codes = [f"{', '.join(f'`{kind.code}`' for kind in kinds)} ({severity})" for severity, kinds in by_severity]
+        link = f"[`{promise.name}`](../checker/{module.replace('.', '/')}.py)"
+        yield link, ZAB.fill(promise.statement) + (" Opt-in." if promise.opt_in else ""), "; ".join(codes)
+
+
+def _plan_tables() -> list[tuple[str, msgspec.Struct]]:
+    return [
+        (name, value) for name, value in msgspec.structs.asdict(Plan()).items() if isinstance(value, msgspec.Struct)
+    ]
+
+
+def _plan_keys(table: msgspec.Struct, prefix: str) -> Iterator[Row]:
+    """Each key with its default, its docstring, and the option that overrides it."""
+    docs = _field_docs(type(table))
+    flags = {option.flag.key: f" `{Option(name)}`" for name, option in OPTIONS.items()}
+    for name, default in msgspec.structs.asdict(table).items():
+        if not isinstance(default, msgspec.Struct) and name != "system_settings":
+            value = f"{default:g}" if isinstance(default, float) else json.dumps(default)
+            yield f"`{name} = {value}`" if default else f"`{name}`", docs[name] + flags.get(prefix + name, "")
+
+
+def _field_docs(struct: type) -> dict[str, str]:
+    """The docstring of each field, without its pointers to modules."""
+    (definition,) = ast.parse(inspect.getsource(struct)).body
+    assert isinstance(definition, ast.ClassDef)
+    return {
+        ast.unparse(field.target): re.sub(r" \(`[\w.]+`\)", "", " ".join(ast.literal_eval(doc.value).split()))
+        for field, doc in itertools.pairwise(definition.body)
+        if isinstance(field, ast.AnnAssign) and isinstance(doc, ast.Expr)
+    }
+
+
+if __name__ == "__main__":
+    for path in PAGES.values():
+        path.write_text(updated(path.read_text(encoding="utf-8")), encoding="utf-8")
