@@ -40,6 +40,7 @@ markdown_extensions:
 
 nav:
   - Home: index.md
+  - questions.md
   - Tutorials: [compose.md, writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
   - How-to guides:
       - running.md
