@@ -27,10 +27,7 @@ _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE
 class ServerClockFault(OnServers):
     name = "clock"
     noun = "clock skew"
-    doc = (
-        "The server's wall and monotonic clocks jump ahead, drift, freeze, or strobe (alternately stop and jump). The "
-        "host's clock is not touched."
-    )
+    doc = "The server's clocks jump ahead, drift, freeze, or strobe (stop and jump in turn)."
     backends = (VDSO,)
     params = {
         "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),

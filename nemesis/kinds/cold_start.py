@@ -25,14 +25,12 @@ class ColdStart(OnServers):
     name = "cold-start"
     noun = "cold start"
     doc = (
-        "All targets are killed or stopped, and are down at the same time. They restart in one of four ways. "
-        "Together. In turn: the leader first, then the followers. One late: a server that went down earlier, and so "
-        "has a stale disk, starts last. Stale voter: the same, but the new leader is killed just before the stale "
-        "server starts."
+        "All targets are down at once. They restart together, or in turn, or one with a stale disk starts late. For a"
+        " stale voter, the new leader is killed just before that."
     )
     params = {
         "start": Param("how they start", choices=(TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER)),
-        "how": Param("how they end (kill if it is not given)", choices=("kill", "stop"), optional=True),
+        "how": Param("how they end; by default a kill", choices=("kill", "stop"), optional=True),
     }
     effect = "down"
     usual_targets = "all"

@@ -12,7 +12,7 @@ class Corrupt(AtSender):
     name = "corrupt"
     noun = "packet corruption"
     link_state = "corrupting packets"
-    doc = "A random fraction of the packets has a bit flipped."
+    doc = "Packets have a bit flipped at random."
     backends = (NETEM, DELAY_LINE)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "random", "isolate"),)

@@ -21,10 +21,7 @@ class CpuThrottle(OnServers):
     name = "cpu-throttle"
     noun = "CPU throttling"
     synonyms = ("cpu", "throttle")
-    doc = (
-        "The server runs for only a share of each period, and is suspended for the rest (SIGSTOP and SIGCONT in turn), "
-        "as under a CPU limit or beside a noisy neighbor."
-    )
+    doc = "The server runs for only a share of each period, as under a CPU limit."
     params = {
         "percent": Param("the share of the time in which it runs", 1, 99),
         "period_ms": Param(f"the length of one period; {PERIOD_MS} by default", 50, 60_000, optional=True),

@@ -14,10 +14,7 @@ class CutClients(OnServers):
 
     name = "cut-clients"
     noun = "client cut-off"
-    doc = (
-        "Packets between the server and its clients are dropped, also on loopback. Its peers still reach it, so no "
-        "promise about the election is suspended. The clients of a store are the candidates."
-    )
+    doc = "The server is cut off from its clients, but not from its peers. A store's clients are the candidates."
     backends = (NFT,)
     params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
     effect = "-"

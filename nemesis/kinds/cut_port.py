@@ -12,7 +12,7 @@ class CutPort(OnLinks):
     noun = "cut"
     link_state = "cut"
     healed_state = "restored"
-    doc = "A partition that hits a single port. A storm chooses among the ports that the servers use for each other."
+    doc = "A partition of a single port."
     params = {"port": PORT._replace(optional=False)}
     others = (
         FaultTemplate(name, "leader", "deaf"),

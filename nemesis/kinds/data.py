@@ -14,8 +14,7 @@ from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR
 from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 FILE = Param(
-    "a path in the data directory or a file's name, with `*` for any text; of several, the file that was written last. "
-    "By default the seed chooses among the last three",
+    "a name or path in the data directory, with `*` for any text; by default a recent file",
     text=r"[^\x00-\x1f]{1,200}",
     optional=True,
 )
@@ -56,7 +55,7 @@ class DataFault(OnServers):
 
 class Wipe(DataFault):
     name = "wipe"
-    doc = "The server is killed and its data is deleted, as if its disk were replaced. At the end it starts empty."
+    doc = "The server is killed, and restarts without its data."
     alone = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and loses all its data", "are killed and lose all their data")
@@ -69,13 +68,9 @@ class Wipe(DataFault):
 
 class Restore(DataFault):
     name = "restore"
-    doc = "The server is killed and its data is replaced with an earlier copy. At the end it starts on that."
+    doc = "The server is killed, and restarts with an earlier copy of its data."
     backends = (DATA_COPY,)
-    params = {
-        COPY_AT: Param(
-            "when the copy is made, in seconds since the schedule began; by default at once", 0, 1e7, optional=True
-        )
-    }
+    params = {COPY_AT: Param("when to make the copy; by default as the schedule begins", 0, 1e7, optional=True)}
     alone = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and gets an earlier copy of its data", "are killed and get earlier copies of their data")
@@ -93,7 +88,7 @@ class Restore(DataFault):
 class Truncate(DataFault):
     name = "truncate"
     noun = "file truncation"
-    doc = "The server is killed and one of its files loses its end. At the end it starts on that data."
+    doc = "The server is killed, and restarts with one of its files cut short."
     params = {
         "file": FILE,
         "bytes": Param("how much content it loses; by default up to 4096", 1, SIZE_MAX, optional=True, whole=True),
@@ -110,7 +105,7 @@ class Truncate(DataFault):
 class BitFlip(DataFault):
     name = "bitflip"
     noun = "bit flip"
-    doc = "The server is killed and one bit in one of its files is flipped. At the end it starts on that data."
+    doc = "The server is killed, and restarts with one bit of a file flipped."
     params = {
         "file": FILE,
         "offset": Param("which byte; below 0, counted from the end", -SIZE_MAX, SIZE_MAX, optional=True, whole=True),

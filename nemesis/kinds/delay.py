@@ -12,12 +12,9 @@ class Delay(AtSender):
     name = "delay"
     noun = "packet delay"
     link_state = "delaying packets"
-    doc = (
-        "Packets on the links arrive late, by the delay plus or minus the jitter. Each packet draws its own jitter, so "
-        "packets may overtake each other."
-    )
+    doc = "Packets arrive late. With jitter, they may overtake each other."
     backends = (NETEM, DELAY_LINE)
-    params = {"delay_ms": DELAY_MS, "jitter_ms": Param("how much the delay varies", 0, 60_000, optional=True)}
+    params = {"delay_ms": DELAY_MS, "jitter_ms": Param("its variation", 0, 60_000, optional=True)}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 10
     drawn = Draw.ALWAYS

@@ -13,10 +13,7 @@ from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 class DiskFailing(OnServers):
     name = "disk-failing"
     noun = "failing disk"
-    doc = (
-        "Each sync of the server, such as fsync, fails with an I/O error. A server that ends because of that is "
-        "started again when the disk works."
-    )
+    doc = "Each sync, such as fsync, fails with an I/O error. A server that exits restarts at the end."
     backends = (SECCOMP,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))

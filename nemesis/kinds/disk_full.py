@@ -9,10 +9,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 class DiskFull(OnServers):
     name = "disk-full"
     noun = "full disk"
-    doc = (
-        "The disk of the server's data is full: a small mount of its own, never the host's disk. A server that ends "
-        "because it cannot write is started again when there is space."
-    )
+    doc = "The server's data is on a small mount that is full. A server that exits restarts at the end."
     backends = (MOUNT,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))

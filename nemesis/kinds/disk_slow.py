@@ -16,10 +16,7 @@ _DRAWN_MS = {"slow": (20, 300), "very slow": (500, 3000)}
 class DiskSlow(OnServers):
     name = "disk-slow"
     noun = "slow disk"
-    doc = (
-        "Each sync of the server, such as fsync, takes longer. A sync that still waits when the fault ends goes on at "
-        "once, so a delay that is longer than the fault is a hang."
-    )
+    doc = "Each sync, such as fsync, takes longer. A delay longer than the fault makes it hang until the end."
     backends = (SECCOMP,)
     params = {"delay_ms": Param("how much longer", 1, 600_000)}
     effect = "disk"

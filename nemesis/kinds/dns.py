@@ -48,17 +48,14 @@ class Dns(OnServers):
     name = "dns"
     noun = "DNS fault"
     synonyms = ("nxdomain", "servfail", "resolver")
-    doc = (
-        "Lookups of names fail on the targets, or get a slow or stale answer. Open connections go on, so pair it with "
-        "a kill, a restart or a partition."
-    )
+    doc = "Lookups of names fail on the targets, or get a slow or stale answer."
     backends = (RESOLVER,)
     params = {
         "answer": Param("what a lookup gets", choices=ANSWERS),
         "names": Param("whose names, as a target; by default all, its own too", optional=True, target=True),
         "delay_s": Param("how late a slow answer is", 0.001, 600, optional=True),
         "address": Param(
-            "what a stale answer gives: by default an unused address, or another member's",
+            "what a stale answer gives; by default unused",
             choices=("unused", SWAP),
             optional=True,
         ),

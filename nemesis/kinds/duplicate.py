@@ -12,7 +12,7 @@ class Duplicate(AtSender):
     name = "duplicate"
     noun = "packet duplication"
     link_state = "duplicating packets"
-    doc = "A random fraction of the packets is delivered twice."
+    doc = "Packets are delivered twice at random."
     backends = (DUP,)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"),)

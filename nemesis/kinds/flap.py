@@ -12,10 +12,7 @@ class Flap(OnLinks):
     name = "flap"
     noun = "flapping partition"
     link_state = "flapping"
-    doc = (
-        "A partition that comes and goes on the host's own timer. The checker counts its links as unreliable "
-        "throughout."
-    )
+    doc = "A partition that comes and goes."
     params = {
         "cut_ms": Param("how long the links are cut each time", 10, 60_000),
         "whole_ms": Param("how long they work in between", 10, 60_000),

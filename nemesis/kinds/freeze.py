@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import POWER_COMMAND, Draw, FaultTemplate
 class Freeze(OnServers):
     name = "freeze"
     noun = "host freeze"
-    doc = "The whole host is suspended, like a migrating virtual machine. It resumes at the end, having lost time."
+    doc = "The whole host is suspended, like a migrating virtual machine."
     backends = (FREEZE,)
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)

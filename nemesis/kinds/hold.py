@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import AtSender, Draw, FaultTemplate
 class Hold(AtSender):
     name = "hold"
     noun = "network stall"
-    doc = "Packets wait at their sender, and all arrive at once when the fault ends, as if a switch had stalled."
+    doc = "Packets are held, and all arrive at the end, as if a switch had stalled."
     backends = (FRAMES,)
     others = (
         FaultTemplate(name, "", "shatter"),

@@ -22,10 +22,7 @@ _DRAWN: dict[str, Params] = {
 class HostClockFault(OnServers):
     name = "host-clock"
     noun = "host clock skew"
-    doc = (
-        "The host's own wall clock jumps, ahead or back, or drifts, for all that runs there; its monotonic clock stays "
-        "true. At the end the time is right again."
-    )
+    doc = "The whole host's wall clock jumps or drifts."
     backends = (HOST_CLOCK,)
     params = {
         "change": Param("what happens to it", choices=(JUMP, DRIFT)),

@@ -9,10 +9,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 class HostKill(OnServers):
     name = "host-kill"
     noun = "host crash"
-    doc = (
-        "The host dies: its packets vanish without a TCP reset, and its server is killed. The server restarts when "
-        "the fault ends."
-    )
+    doc = "The server is killed, and its host falls silent, without a TCP reset."
     backends = (NFT,)
     effect = "down"
     deposing = (FaultTemplate(name, "leader"),)

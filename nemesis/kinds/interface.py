@@ -687,7 +687,7 @@ def log_uniform(rng: random.Random, low: float, high: float) -> int:
 
 
 PERCENT = Param("share of the packets", 0.01, 100)
-DELAY_MS = Param("how much later each packet comes", 1, 60_000)
-BYTES_PER_S = Param("what one direction of a link carries", 100, 1e9)
+DELAY_MS = Param("each packet's delay", 1, 60_000)
+BYTES_PER_S = Param("the rate in each direction", 100, 1e9)
 BURST_BYTES = 65_536
 """A limit of bandwidth counts as the delay of this many bytes: TCP's greatest window without scaling."""

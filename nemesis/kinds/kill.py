@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.interface import PROCESS, Draw, FaultTemplate, OnPr
 
 class Kill(OnPrograms):
     name = "kill"
-    doc = "The server is killed (SIGKILL) and started again at the end."
+    doc = "The server is killed (SIGKILL), and restarts at the end."
     effect = "down"
     deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "majority-with-leader"))
     others = (

@@ -18,10 +18,7 @@ class Load(OnServers):
     name = "load"
     noun = "burst of writes"
     synonyms = ("burst",)
-    doc = (
-        "Extra clients write at the server, hundreds of times a second. A leader that is cut off collects an "
-        "uncommitted tail. It suspends no promise, and does not count as a fault."
-    )
+    doc = "Extra clients write at the server, hundreds of times a second. This does not count as a fault."
     backends = (CLIENTS,)
     params = {
         "writers": Param(f"writers at each server, each with {IN_FLIGHT} writes in flight", 1, 50, whole=True),

@@ -12,7 +12,7 @@ class PacketLoss(OnLinks):
     name = "loss"
     noun = "packet loss"
     link_state = "losing packets"
-    doc = "A random fraction of the packets on the links is dropped."
+    doc = "Packets are dropped at random."
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 7

@@ -44,18 +44,17 @@ SAME = "same"
 MIN_VOTERS, VIA = "min_voters", "via"
 
 _JOIN = Param(
-    "a learner is promoted as soon as the system allows; by default as the system documents it",
+    "its first role; by default as the system documents it",
     choices=("voter", "learner"),
     optional=True,
 )
 _REMOVED = Param(
-    "the server is stopped once it is removed (the default), is left running, or is stopped first and returns at "
-    "the end with its old data",
+    "its fate; by default stopped. One that returns has its old data",
     choices=(STOPPED, RUNNING, RETURNS),
     optional=True,
 )
-_MIN_VOTERS = Param("the fault is skipped if it would leave fewer voters", 1, 99, optional=True, whole=True)
-_VIA = Param("the server that is asked first, such as @f1; by default the leader", target=True, optional=True)
+_MIN_VOTERS = Param("the fewest voters to leave", 1, 99, optional=True, whole=True)
+_VIA = Param("the server to ask first; by default the leader", target=True, optional=True)
 
 
 class MemberKind(Kind):
@@ -135,7 +134,7 @@ class AddMember(MemberKind):
     name = "add-member"
     noun = "addition of a member"
     synonyms = ("join", "add-node", "add-server", "scale-up")
-    doc = "A server with empty data joins the cluster, on a spare host or on that of a removed server."
+    doc = "A server with empty data joins the cluster."
     adds = True
     params = {"join": _JOIN, VIA: _VIA}
     usual_targets = SPARE
@@ -155,7 +154,7 @@ class RemoveMember(MemberKind):
     name = "remove-member"
     noun = "removal of a member"
     synonyms = ("leave", "remove-node", "remove-server", "scale-down", "decommission")
-    doc = "The server is removed from the cluster. It is then stopped, is left running, or comes back later."
+    doc = "The server is removed from the cluster."
     removes = True
     params = {"removed": _REMOVED, MIN_VOTERS: _MIN_VOTERS, VIA: _VIA}
     usual_targets = "follower"
@@ -166,7 +165,7 @@ class ReplaceMember(MemberKind):
     name = "replace-member"
     noun = "replacement of a member"
     synonyms = ("replace", "replace-node", "replace-server")
-    doc = "The server is removed, and one with empty data joins, in the order that the system documents."
+    doc = "The server is removed, and one with empty data joins."
     adds = removes = True
     params = {
         "join": _JOIN,

@@ -47,19 +47,16 @@ class NewAddress(OnServers):
     name = "new-address"
     noun = "address change"
     synonyms = ("new-ip", "move", "reschedule")
-    doc = (
-        "The server is killed, and comes back at another address, as a pod does: a fresh one, or that of another "
-        "member. It keeps that address. Its name follows at once, or late."
-    )
+    doc = "The server is killed, and comes back at another address, as a pod does."
     backends = (RESOLVER,)
     params = {
         "address": Param(
-            "by default a fresh one; in a swap, each target gets the next one's, and a single target draws a partner",
+            "by default fresh; a swap exchanges addresses with another target, or a follower",
             choices=(FRESH, SWAP),
             optional=True,
         ),
         LATE_S: Param(
-            "the server starts this long before the end, when its name follows; by default 0",
+            "how long its name lags behind; the server starts this long before the end",
             0,
             ENDLESS_S,
             optional=True,

@@ -9,7 +9,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnLinks, Para
 
 class Partition(OnLinks):
     name = "partition"
-    doc = "Packets between servers are dropped. The partition's shape determines on which links."
+    doc = "Packets between servers are dropped, on the links of its shape."
     effect = "drops"
     link_state = "cut"
     healed_state = "restored"

@@ -7,10 +7,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnPrograms
 
 class Pause(OnPrograms):
     name = "pause"
-    doc = (
-        "The server is suspended (SIGSTOP), and resumes when the fault ends. A server that is down is suspended as "
-        "soon as it starts."
-    )
+    doc = "The server is suspended (SIGSTOP), and resumes at the end."
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)
     others = (

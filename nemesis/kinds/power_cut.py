@@ -13,7 +13,7 @@ from onethrone.nemesis.kinds.interface import POWER_COMMAND, Draw, FaultTemplate
 class PowerCut(OnServers):
     name = "power-cut"
     noun = "power cut"
-    doc = "The host loses its power, and its server what it had not synced. The server restarts when the fault ends."
+    doc = "The host loses power, and its server loses what it had not synced."
     backends = (POWER, SNAPSHOTS)
     effect = "down"
     deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "all"))

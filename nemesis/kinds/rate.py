@@ -20,7 +20,7 @@ class Rate(OnLinks):
     name = "rate"
     noun = "bandwidth limit"
     link_state = "limited in bandwidth"
-    doc = "The links carry a limited number of bytes a second; the excess is dropped."
+    doc = "Packets beyond a rate are dropped."
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 8

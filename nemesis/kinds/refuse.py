@@ -10,11 +10,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnLinks, Para
 class Refuse(OnLinks):
     name = "refuse"
     noun = "refusal of connections"
-    doc = (
-        "Connections between servers are refused: each TCP packet is answered with a reset, so that clients fail at "
-        "once instead of timing out. Open connections are aborted too, if the host has `ss`. "
-        "Other packets are dropped."
-    )
+    doc = "Connections between servers are reset, so they fail at once instead of timing out."
     effect = "drops"
     link_state = "refusing connections"
     healed_state = "restored"

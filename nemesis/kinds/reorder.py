@@ -12,7 +12,7 @@ class Reorder(AtSender):
     name = "reorder"
     noun = "packet reordering"
     link_state = "reordering packets"
-    doc = "A random fraction of the packets overtakes the others, which are delayed."
+    doc = "Some packets overtake the others, which are delayed."
     backends = (NETEM, DELAY_LINE)
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}
     others = (FaultTemplate(name, "", "shatter"),)

@@ -14,10 +14,7 @@ class RollingRestart(OnServers):
 
     name = "rolling-restart"
     noun = "rolling restart"
-    doc = (
-        "Servers are stopped gracefully (SIGTERM) and restarted one at a time, at equal intervals. There are as many "
-        "restarts as servers; with the target `oldest`, each server restarts once."
-    )
+    doc = "Servers are stopped and restarted one at a time; with the target `oldest`, each one once."
     effect = "down"
     usual_targets = "oldest"
     deposing = (FaultTemplate(name, "oldest", low=0.8), FaultTemplate(name, "leader", low=0.8))

@@ -8,7 +8,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 class StepDown(OnServers):
     name = "step-down"
-    doc = "The server is asked to give up its leadership; one that does not lead is not affected."
+    doc = "The server is asked to give up its leadership."
     backends = (STEP_DOWN,)
     effect = "-"
     others = (FaultTemplate(name, "leader", low=0.02, high=0.1), FaultTemplate(name, "elected", low=0.02, high=0.1))

@@ -8,7 +8,7 @@ from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 class Stop(OnServers):
     name = "stop"
     noun = "graceful stop"
-    doc = "The server is stopped gracefully (SIGTERM) and started again at the end."
+    doc = "The server is stopped (SIGTERM), and restarts at the end."
     effect = "down"
     deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "follower", low=0.1),)

@@ -119,13 +119,10 @@ class CorruptClients(ToClients):
 class SlowStore(ToClients):
     name = "slow-store"
     noun = "slow store"
-    doc = (
-        "The store accepts connections and executes requests, but its answers come late, or not until the fault ends. "
-        "Aim it at the candidates that get late answers, or at the servers that give them."
-    )
+    doc = "The store executes requests, but answers late. Aim it at candidates, or at servers of the store."
     model = Delay()
     params = {
-        "delay_ms": DELAY_MS._replace(doc="how much later each answer comes; by default, none comes", optional=True),
+        "delay_ms": DELAY_MS._replace(doc="each answer's delay; by default, until the end", optional=True),
         "jitter_ms": Delay.params["jitter_ms"],
     }
     others = (

@@ -19,10 +19,7 @@ class Upgrade(OnServers):
     """The run adds the release's files and command to each request (`harness.runs.servers.releases`)."""
 
     name = "upgrade"
-    doc = (
-        "The server is stopped gracefully, and starts again at the end in another release, newer or older, with its "
-        "data. It stays in that release."
-    )
+    doc = "The server is stopped, and restarts with its data in a newer or older release."
     backends = (RELEASES,)
     params = {"version": Param('a release in quotes, such as "2.12.4"', text=VERSION)}
     effect = "down"
@@ -48,7 +45,7 @@ class Upgrade(OnServers):
 class RollingUpgrade(Upgrade):
     name = "rolling-upgrade"
     noun = "rolling upgrade"
-    doc = "A `rolling-restart` in which each restart is an `upgrade`. With the target `oldest`, it reaches all servers."
+    doc = "A `rolling-restart` in which each restart is an `upgrade`."
     others = (FaultTemplate(name, "oldest", low=1),)
 
     def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
