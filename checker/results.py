@@ -60,6 +60,8 @@ class Violation(msgspec.Struct, omit_defaults=True):
     """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
     For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit".
     For an outage under wrong names, "wrong-name"."""
+    spans: list[tuple[int, int]] = []
+    """For an `overlap`, the parts from `since` to `until` in which neither candidate was silent."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -31,11 +31,14 @@ from functools import cached_property
 from itertools import pairwise
 
 from onethrone.checker.facts.candidates import earliest, lease_of
+from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.schema import LeaseTerms
 
 NEVER_MOVED = "the lead never moved from one candidate to another"
+SILENCE_NS = 1_000_000_000
+"""The longest time between two acts that is always shown as acting.  A slow candidate gets twice its usual pace."""
 
 
 @dataclass(eq=False)
@@ -78,6 +81,18 @@ class Leadership:
 def leaderships(table: Table) -> list[Leadership]:
     """Returns the leaderships of a run, in the order in which they had begun."""
     return leaderships_of(lease_of(table), table.ops("act", "lead", "want", "started", "stopped"))
+
+
+@derived
+def acting(table: Table, host: str) -> Intervals:
+    """Returns when a candidate was seen to act, as its lane shows it.  No verdict depends on this."""
+    acts = table.by_host("act")[host]
+    paces_ns = [(act.time - last.time) // (act.value.folded + 1) for last, act in pairwise(acts) if act.value.folded]
+    silence_ns = max([SILENCE_NS, *(2 * pace_ns for pace_ns in paces_ns[-1:])])
+    return Intervals(
+        (last.time if act.value.folded or act.time - last.time <= silence_ns else act.time, act.time + 1)
+        for last, act in pairwise(acts[:1] + acts)
+    )
 
 
 def has_moved(table: Table) -> bool:

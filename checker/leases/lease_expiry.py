@@ -23,7 +23,7 @@ from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Promise, ViolationType, by_number
 from onethrone.checker.leases.excuses import assumed_lease, judge
-from onethrone.checker.results import Result, Violation, format_age, seconds
+from onethrone.checker.results import Result, Violation, format_duration, seconds
 from onethrone.checker.wording import PromiseSummary, name_servers
 
 
@@ -53,7 +53,7 @@ def _judge_cut(table: Table, findings: Findings, host: str, cut: int, healed: in
     late_s, lease_s = seconds(until - expiry), seconds(lease.duration_ns)
     message = (
         f"{host} was cut off from the store at {seconds(cut)} s, "
-        f"and still acted {format_age(late_s)} after its lease of {lease_s:g} s had expired"
+        f"and still acted {format_duration(late_s)} after its lease of {lease_s:g} s had expired"
     )
     finding = findings.new(ACTED_AFTER_EXPIRY, message, [index], [host], expiry, late_s=late_s, lease_s=lease_s)
     finding.since, finding.until = expiry, until
@@ -78,7 +78,7 @@ def _sure_acts(acts: Sequence[Op], cut: int, healed: int) -> Iterator[tuple[int,
 
 
 def _acted_late(violation: Violation) -> str:
-    late = format_age(violation.numbers.get("late_s", 0))
+    late = format_duration(violation.numbers.get("late_s", 0))
     return f"{name_servers(violation.servers)} acted {late} after its lease had expired"
 
 

@@ -6,6 +6,7 @@ Two leaderships overlap if each had surely begun before the other surely ended. 
     B                begun |==========================| lasted
     overlap                |<----------->|
 
+A leadership may go on through a silence, so the length that we report counts only the *spans* in which both acted.
 An overlap within the tolerance is only counted.  One that `checker.leases.excuses` covers is a *limit*, unless
 the run is `strict`.  Any other is a violation.  Both need all lines of the two, since a `lead` may be among them.
 Callbacks that say "I stopped" play no part: in most bugs of this kind, none comes in time.
@@ -25,18 +26,20 @@ import statistics
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import reduce
+from operator import and_
 
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.facts.candidates import earliest, lease_of
-from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.intervals import FOREVER, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Promise, ViolationType, by_number
 from onethrone.checker.leases.excuses import EXCUSES, Judgment, judge
-from onethrone.checker.leases.leaderships import NEVER_MOVED, Leadership, has_moved, leaderships
+from onethrone.checker.leases.leaderships import NEVER_MOVED, Leadership, acting, has_moved, leaderships
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, format_age, seconds
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, format_age, format_duration, seconds
 from onethrone.checker.wording import PromiseSummary
 
 LINE_DELAY_NS = 200_000_000
@@ -49,7 +52,7 @@ HOW_TO_TAKE_TURNS = "print LEAD before each turn, once you hold the lock, and AC
 
 @dataclass
 class Overlap:
-    """A time in which two candidates surely both acted, in nanoseconds of the run."""
+    """A time in which two leaderships were surely both in progress, in nanoseconds of the run."""
 
     older: Leadership
     newer: Leadership
@@ -119,7 +122,7 @@ def _stats(table: Table, limits: Sequence[Violation]) -> dict[str, float]:
         "acts": sum(1 + act.value.folded for act in table.ops("act")),
         "tenures": len(leaderships(table)),
         "overlaps": len(overlaps(table)),
-        "longest_overlap_s": seconds(max((overlap.until - overlap.since for overlap in overlaps(table)), default=0)),
+        "longest_overlap_s": max((_length_s(_spans(table, overlap)) for overlap in overlaps(table)), default=0.0),
     }
     if limits:
         stats |= {"limits": len(limits), "longest_limit_s": max(limit.numbers["overlap_s"] for limit in limits)}
@@ -208,25 +211,34 @@ def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
     return statistics.median_low(windows_ns or [0])
 
 
+def _spans(table: Table, overlap: Overlap) -> list[Span]:
+    """The parts of an overlap in which both acted.  A single act is a span without a length."""
+    since, until = overlap.since, overlap.until
+    near = (acting(table, host).within(since - LINE_DELAY_NS, until + LINE_DELAY_NS) for host in overlap.hosts)
+    return [(min(max(a, since), until), max(min(b - 1, until), since)) for a, b in reduce(and_, near)]
+
+
+def _length_s(spans: Sequence[Span]) -> float:
+    return seconds(sum(until - since for since, until in spans))
+
+
 def _describe(table: Table, overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
     older, newer = overlap.older, overlap.newer
-    overlap_s, excused_s = seconds(overlap.until - overlap.since), seconds(judgment.covered_ns)
-    message = (
-        f"{older.host} (acting since {seconds(older.begun)} s) and {newer.host} (since {seconds(newer.begun)} s) "
-        f"both acted {_describe_overlap(overlap_s)}"
-    )
+    spans, excused_s = _spans(table, overlap), seconds(judgment.covered_ns)
+    names = [f"{one.host} (leading since {seconds(one.begun)} s)" for one in (older, newer)]
+    message = _describe_overlap(names, names[1], spans)
     if judgment.excuse is not None:
         message += f" after {EXCUSES[judgment.excuse]}"
     elif excused_s:
-        message += f" (only {format_age(excused_s)} of that is excused)"
+        message += ", which faults do not fully excuse"
     disrupted = table.when("cut-off", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
     if overlap.may_be_turns and not (lease_of(table).probed or judgment.excuse or disrupted):
         message += " (if they only take turns, print LEAD before each turn)"
     ops = [older.acts[0].index, newer.acts[0].index, older.acts[-1].index]
     finding = findings.new(
-        OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=overlap_s, excused_s=excused_s
+        OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), excused_s=excused_s
     )
-    finding.since, finding.until = overlap.since, overlap.until
+    finding.since, finding.until, finding.spans = overlap.since, overlap.until, spans
     finding.leader, finding.excuse = newer.host, judgment.excuse
     return finding
 
@@ -251,13 +263,32 @@ def _doubts(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
 
-def _describe_overlap(overlap_s: float) -> str:
-    """Says how long two candidates both acted.  A single act of one of them has no length.
+def describe_spans(spans: Sequence[Span]) -> str:
+    """Says how long two candidates both acted.
 
-    >>> _describe_overlap(41.32), _describe_overlap(0.25), _describe_overlap(0)
-    ('for 41.3 s', 'for 250 ms', 'for a moment')
+    >>> describe_spans([(0, 250_000_000), (10**9, 10**9)]), describe_spans([(0, 10**9)] * 3)
+    ('for 250 ms and again for a moment', '3 times, for 3.00 s in all')
     """
-    return f"for {format_age(overlap_s)}" if overlap_s >= 0.001 else "for a moment"
+
+    def length(parts: Sequence[Span]) -> str:
+        return f"for {format_duration(length_s)}" if (length_s := _length_s(parts)) else "for a moment"
+
+    if len(spans) > 2:
+        return f"{len(spans)} times, {length(spans)} in all"
+    return " and again ".join(length([span]) for span in spans)
+
+
+def _describe_overlap(names: Sequence[str], newer: str | None, spans: Sequence[Span]) -> str:
+    if spans:
+        return f"{join_with_and(names)} both acted {describe_spans(spans)}"
+    return f"{next((name for name in names if name != newer), 'a candidate')} acted again once {newer} had taken over"
+
+
+def _damage(overlap: Violation) -> str:
+    """Older results have no spans, but a length."""
+    length_ns = round(overlap.numbers.get("overlap_s", 0) * 1e9)
+    spans = overlap.spans or ([(0, length_ns)] if length_ns or not overlap.leader else [])
+    return _describe_overlap(overlap.servers, overlap.leader, spans)
 
 
 def _held(summary: PromiseSummary) -> str:
@@ -283,8 +314,7 @@ def _describe_limits(summary: PromiseSummary) -> str:
         else "If that can do harm, fence: make the resource refuse work from an old leader."
     )
     return (
-        f"A limit of leases: {join_with_and(longest.servers)} both acted "
-        f"{_describe_overlap(longest.numbers['overlap_s'])} after {EXCUSES[longest.excuse or 'stalled']}"
+        f"A limit of leases: {_damage(longest)} after {EXCUSES[longest.excuse or 'stalled']}"
         f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
     )
 
@@ -300,7 +330,7 @@ OVERLAP = ViolationType(
     code="overlap",
     severity="critical",
     title="two candidates acted at once",
-    damage=lambda of: f"{of.worst_servers} both acted {_describe_overlap(of.worst.numbers.get('overlap_s', 0))}",
+    damage=lambda of: _damage(of.worst),
     rank=60,
     extent=by_number("overlap_s"),
 )

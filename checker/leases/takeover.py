@@ -42,8 +42,9 @@ from onethrone.checker.leases.excuses import assumed_lease, clock_faults
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.waits import Duty, Wait, measure
+from onethrone.checker.wording import Phrases
 
 GRAY_RIVAL_LEASES = 2
 
@@ -181,16 +182,26 @@ def _accuse(table: Table, findings: Findings, wait: Wait) -> None:
         f"{'could reach the store' if table.run.voters else 'could have taken over'}"
     )
     ops = [table.ops_around(wait.since, wait.until)[0], *([last.index] if last else [])]
-    findings.add_wait(NO_TAKEOVER, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)))
+    outage_s = seconds(
+        sum(until - since for since, until in figures.outages(table).overlapping(wait.since, wait.until))
+    )
+    findings.add_wait(NO_TAKEOVER, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), outage_s=outage_s)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _damage(of: Phrases) -> str:
+    """The whole outage, as the lanes show it.  Only `duration_s` of it counted against the bound."""
+    outage_s = of.worst.numbers.get("outage_s")
+    return f"No candidate took over for {format_duration(outage_s) if outage_s else of.duration}"
+
 
 NO_TAKEOVER = ViolationType(
     code="no-takeover",
     severity="medium",
     title="no candidate took over in time",
-    damage=lambda of: f"No candidate took over for {of.duration}",
+    damage=_damage,
     rank=30,
     extent=by_number("duration_s"),
 )

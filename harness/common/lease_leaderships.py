@@ -35,7 +35,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.leases import leaderships as checker
 from onethrone.checker.schema import Act, LeaseTerms
 
-SILENCE_NS = 1_000_000_000
+SILENCE_NS = checker.SILENCE_NS
 FOLDED_NS = 35_000_000_000
 """A little more than the longest time between two `act` ops of a candidate that keeps acting."""
 
@@ -59,6 +59,8 @@ class LeaseLeadership(msgspec.Struct):
     """At least one, in the order of time."""
     is_silent: bool = True
     """Whether the history says that no act has followed the last one."""
+    is_announced: bool = False
+    """Whether it began with a `lead` or a token."""
 
     @property
     def since(self) -> int:
@@ -181,7 +183,7 @@ class LeaseLeaderships:
         parts = checker.leaderships_of(self._lease, sorted(self._ops, key=lambda op: op.time))
         for part in sorted(parts, key=lambda part: part.position):
             if part.host not in latest or not self._continues(latest[part.host], part):
-                latest[part.host] = LeaseLeadership(part.host, None, [])
+                latest[part.host] = LeaseLeadership(part.host, None, [], is_announced=part.announced)
                 leaderships.append(latest[part.host])
             leadership = latest[part.host]
             leadership.token = leadership.token if part.token is None else part.token

@@ -467,7 +467,7 @@ class Timeline:
             self._logged_versions |= {_version(fields)} - {""}
         if op.f in _CANDIDATE_OPS and host in self.candidates and (acted := self._feed_candidate(host, op, fields)):
             return acted
-        if op.f == "complaint" and host in self.candidates:
+        if op.f in ("complaint", "symptom") and host in self.candidates:
             errors = self.candidate_errors.setdefault(host, [])
             if len(errors) < NOTES_MAX:
                 errors.append(Note(op.time, str(fields.get("line") or fields.get("signature")), op.index))

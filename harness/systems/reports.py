@@ -256,13 +256,13 @@ class CandidateReport:
     Attributes:
         at: The latest time at which it may have happened.
         f: `act` if it did the leader's work, `lead` if it began a leadership, or `want` if it began to compete.
-            `ready` says that it can now take over, or no longer can.
+            `ready` says that it can now take over, or no longer can.  `symptom` is a warning in its log.
         fields: The op's value, such as `window_ns` and `token`.
         process_ns: If it happened before a process exited, the `host_ns` at which that process started.
     """
 
     at: HostTime
-    f: Literal["act", "lead", "want", "ready"]
+    f: Literal["act", "lead", "want", "ready", "symptom"]
     fields: Mapping[str, Any] = field(default_factory=dict)
     process_ns: int | None = None
 

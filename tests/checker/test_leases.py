@@ -114,9 +114,9 @@ def test_a_candidate_that_exits_has_not_crashed(tmp_path: Path) -> None:
 
 def test_a_limit_is_shown_with_its_length_and_the_advice_to_fence(tmp_path: Path) -> None:
     verdict = paused_leader(stops_at=45).check(tmp_path)
-    assert "n2 and n3 both acted for 4.8 s after a candidate was paused. If that can do harm, fence" in verdict.summary
+    assert "n2 and n3 both acted for 4.80 s after a candidate was paused. If that can do harm, fence" in verdict.summary
     assert json.loads(verdict.to_json())["limits"][0]["excuse"] == "paused"
-    assert "both acted for 4.8 s" in render(verdict).split("which are not violations:")[1]
+    assert "both acted for 4.80 s" in render(verdict).split("which are not violations:")[1]
 
 
 def test_an_overlap_that_is_only_reported_is_still_named(tmp_path: Path) -> None:
@@ -746,7 +746,7 @@ def test_an_expiry_that_is_not_claimed_is_only_mentioned(tmp_path: Path) -> None
     del story.ops[0].value["claimed"]
     verdict = story.check(tmp_path)
     assert verdict.summary.startswith("Valid: ")
-    assert "n2 acted 4.8 s after its lease had expired (lease-expiry is not claimed)." in verdict.summary
+    assert "n2 acted 4.78 s after its lease had expired (lease-expiry is not claimed)." in verdict.summary
 
 
 # ---- takeover ----

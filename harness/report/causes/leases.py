@@ -1,34 +1,42 @@
-"""The causes of what goes wrong with a lease: an overlap, no takeover, a bad token, and acts after the expiry.
+"""The stories of a lease: an overlap, no takeover, a bad token, and acts after the expiry.
 
-    n2 lost its lease when it was cut off from the store, and still acted 13.46 s after n3 had taken over.
-    19.669 s  n2 is cut off from n1, so it cannot reach the store. [f2]
-    24.225 s  n3 takes over with token 2, 4.56 s after the fault began; n2 still acts.
-    35.659 s  The partition ends after 15.99 s. [f2]
-    37.911 s  n2 acts until it exits.
+    After n2 was cut off from the store, it stopped in time, but began again without announcing a win, although n3 had
+    taken over; both acted for 7.20 s.
+    16.102 s  n2 is cut off from n1, so it cannot reach the store. [f2]
+    16.870 s  n2 keeps reporting "WARNING redis: Timeout reading from socket".
+    17.950 s  n2 stops acting.
+    19.225 s  n3 begins to act.
+    24.310 s  n2 begins to act again, once the fault has ended.
 
-`changes.takeovers` finds the fault that cost a holder its lease.  If none did, the lease may have been granted
-twice.  The suspects are then the faults that outlasted a lease while one of the two waited for it, since its place in
-the queue may have expired, and the faults that may have cost the store its data.
+We see acts, faults and errors, and never the lease itself.  So a story says what came after what, and not why.  Its
+times are those of the lanes, and its lengths those of the violation.  Of the faults that touched the two candidates or
+their store, it names the first kind that there is:
 
-Two causes lie in the candidate itself, and come before any such guess.  A process that it started may outlive it and go
-on acting.  And an exception may end its renewals but not its work, or its work but not its renewals.
+1.  One that kept the old holder from the store for most of a lease (`changes.takeovers`).
+2.  One that hit the store's processes or disks during the old leadership.
+3.  One that kept the old holder from the store for a shorter time.
+4.  One that outlasted a lease while either waited, unless the old holder reported an error.  If they began
+    together, this comes first.
+5.  Any other that was in the old holder's way.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from itertools import zip_longest
 
 from onethrone.checker.history import Op
+from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.results import Violation
-from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
+from onethrone.harness.common.lease_leaderships import SILENCE_NS, ActingSpan, LeaseLeadership
 from onethrone.harness.common.timeline import InjectedFault, Note, Timeline
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.lines import QUOTE_MAX, Diagnosis, StoryLine, fault_clause, subjects
 from onethrone.harness.report.causes.record import SLACK_NS, Group
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.takeovers import (
-    Blame,
     Disruption,
     Disruptions,
     Effect,
@@ -41,6 +49,9 @@ from onethrone.harness.report.faults import fault_name
 from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.formatting import join_names
 
+REPEATS_MIN = 3
+"""Minimum number of times for an error that a candidate *keeps* reporting."""
+
 _EXCUSED: dict[str, tuple[Effect, ...]] = {
     "paused": ("paused",),
     "outlived": ("down", "paused"),
@@ -51,59 +62,102 @@ _EXCUSED: dict[str, tuple[Effect, ...]] = {
 """The effects of a fault that are behind each excuse of a limit."""
 
 
+# ---- two candidates at once ------------------------------------------------------------------------------------------
+
+
 def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
-    """Two candidates acted at once."""
+    """Two candidates acted at once, or one acted again within another's leadership."""
     timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
-    leaderships = overlapping(timeline, violation)
-    if len(leaderships) != 2:
+    if len(leaderships := overlapping(timeline, violation)) != 2:
         return None
     old, new = leaderships
-    if orphan := _orphan(timeline, violation, old, new) or _orphan(timeline, violation, new, old):
-        return orphan
-    # An old holder that goes on overlaps with every later one, but lost its lease to the first.
-    later = (
-        leadership
-        for leadership in timeline.lease_leaderships.all
-        if leadership.since > old.since and leadership.host != old.host
+    story = (
+        _orphan(timeline, violation, old, new)
+        or _orphan(timeline, violation, new, old)
+        or _old_holder(timeline, disruptions, violation, old, new)
     )
-    first = next(later, new) if timeline.voters else new
-    blame = disruptions.blame(old, first.since, first.host, _EXCUSED.get(violation.excuse or "", ()))
-    last_old, last_new = (_last_in(timeline, violation, leadership) for leadership in leaderships)
-    end, ending = min(last_old.until, last_new.until), _ending_line(timeline, last_old, last_new)
-    both = f"{join_names(sorted([old.host, new.host]))} both acted for {_length(violation)}"
-    is_guess = blame.disruption is None or blame.inferred
-    error = _error(timeline, old, max(old.since, first.since - 2 * disruptions.lease_ns), first.since)
-    is_unclear = first is new and is_guess and error is None
-    if is_unclear and (twice := _granted_twice(timeline, disruptions, old, new, blame)):
-        lines = [*twice.lines[:3], ending, *twice.lines[3:]]
-        why = f"{both}, as if each had got the lease{twice.why}"
-        return twice._replace(why=why, lines=lines, moment=(twice.moment[0], end))
-    disruption = blame.disruption
-    if disruption is None and error is None and timeline.lease_leaderships.of(new.host)[0].since < old.since:
-        why = f"{new.host} had led before, and acted again while {old.host} led"  # so either may be the stale one
-        lines = [_first_act_line(old), _first_act_line(new, f"; {old.host} still acts")]
-        return Diagnosis(why, lines, (new.since, end), servers=[old.host, new.host])
-    if error and is_guess:
-        blame = _before(blame, error)
-        disruption = blame.disruption
-    is_acting = any(span.since <= first.since <= span.until for span in old.spans)
+    who = "both" if story.servers == [old.host, new.host] else f"{old.host} and {new.host} both"
+    why = f"{story.why}; {who} acted {describe_spans(violation.spans)}" if violation.spans else story.why
+    return story._replace(why=why, servers=[old.host, new.host])
+
+
+def _old_holder(
+    timeline: Timeline, disruptions: Disruptions, violation: Violation, old: LeaseLeadership, new: LeaseLeadership
+) -> Diagnosis:
+    """An old holder that goes on overlaps with every later one, so its story begins with the first."""
+    before = [span for span in old.spans[:-1] if span.until < new.since]
+    span, since = old.spans[len(before)], before[-1].until if before else old.since
+    rivals = (
+        other for other in timeline.lease_leaderships.all if other.host != old.host and since < other.since < new.since
+    )
+    first = next(rivals, new) if timeline.voters else new
+    has_stopped = bool(before) and span.since > first.since
+    holder = LeaseLeadership(old.host, old.token, before) if has_stopped else old
+    faults = _faults(timeline, disruptions, holder, first, _EXCUSED.get(violation.excuse or "", ()))
+    if has_stopped:
+        why, events = _began_again(timeline, disruptions, holder, span, first, faults)
+    elif began_together(timeline, old, first):
+        why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act at almost the same time"
+        events = [_first_act_line(old), _first_act_line(first)]
+    elif former := _former_leadership(timeline, old, first, faults):
+        faults = _faults(timeline, disruptions, former, old)
+        why = f"{_after(timeline, faults, first.host)} stopped, but began again while {old.host} still acted"
+        events = [_stop_line(first.host, former.spans[-1]), _first_act_line(old), _first_act_line(first, " again")]
+    else:
+        why = f"{_after(timeline, faults, old.host)} did not stop when {first.host} began to act"
+        events = [_first_act_line(first, f"; {old.host} still acts")]
+    until = violation.spans[0][1] if violation.spans else span.since
+    start = min([first.since, *(fault.since for fault in faults[:1])])
+    errors = _error_lines(timeline, [old.host, first.host], min(start, first.since - disruptions.lease_ns), until)
     lines = [
-        _takeover_line(old, first, disruption, f"; {old.host} still acts" if is_acting else ""),
-        ending,
-        _error_line(old.host, error),
-        disruption_line(timeline, disruption, blame.inferred),
-        None if first is new else _first_act_line(new, f"; {old.host} has not stopped"),
-        disruption_line(timeline, blame.earlier, inferred=True),
-        _end_line(disruption, end + SLACK_NS),
+        *_fault_lines(timeline, faults[:1]),
+        *events,
+        *errors[:1],
+        None if first is new else _first_act_line(new),
+        *_fault_lines(timeline, faults[1:]),
+        _ending_line(timeline, violation),
+        *errors[1:],
+        *(_end_line(fault, until + SLACK_NS) for fault in faults[:1]),
         _first_act_line(old),
     ]
-    why = f"{_lost(timeline, old, blame)}, and {_went_on(timeline, old, new, violation)}"
-    if error and is_guess:
-        raised = _raised(timeline, old.host, error, blame)
-        why = f"{raised}. That probably ended its renewals, but it {_went_on(timeline, old, new, violation)}"
-    if not timeline.voters:  # nothing says which of the two is the rightful leader
-        why = both + _when(timeline, "", blame)
-    return Diagnosis(why, lines, (disruption.since if disruption else first.since, end), servers=[old.host, new.host])
+    moment = (max(start, first.since - 2 * disruptions.lease_ns), violation.until or until)
+    return Diagnosis(why, lines, moment, servers=[old.host, first.host])
+
+
+def _began_again(
+    timeline: Timeline,
+    disruptions: Disruptions,
+    holder: LeaseLeadership,
+    again: ActingSpan,
+    rival: LeaseLeadership,
+    faults: Sequence[Disruption],
+) -> tuple[str, list[StoryLine]]:
+    """The holder was silent when the rival took over.  No `LEAD`, restart or new token came before `again`."""
+    host, silence_ns = holder.host, timeline.lease_leaderships.silence_ns(holder.host)
+    pauses = (one for one in disruptions.of(host, holder.until, again.since) if one.effect == "paused")
+    is_frozen = any(one.since - silence_ns <= holder.until and again.since <= one.until + silence_ns for one in pauses)
+    has_healed = not is_frozen and any(
+        holder.until < (one.fault.stop_requested or 0) <= again.since <= one.until + disruptions.lease_ns
+        for one in faults[:1]
+    )
+    token = "" if holder.token is None else f" with its old token {holder.token}"
+    what = f"stopped in time, but began again{token or ' without announcing a win'}"
+    what = f"went on acting when it resumed{token and f',{token}'}" if is_frozen else what
+    text = f"{host} begins to act again{token}{', once the fault has ended' if has_healed else ''}"
+    lines = [_first_act_line(rival), StoryLine(again.since, text, again.op, host)]
+    why = f"{_after(timeline, faults, host)} {what}, although {rival.host} had taken over"
+    return why, lines if is_frozen else [*lines, _stop_line(host, holder.spans[-1])]
+
+
+def _former_leadership(
+    timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership, faults: Sequence[Disruption]
+) -> LeaseLeadership | None:
+    """What `new` may merely continue, if its process announces no wins and nothing kept `old` from the store."""
+    earlier = [one for one in timeline.lease_leaderships.of(new.host) if one.until < old.since]
+    if new.is_announced or not earlier or _waits_since(timeline, new.host, new.since) != earlier[-1].until:
+        return None
+    is_hit = any(one.is_hard and one.until > old.since and one.host == old.host for one in faults)
+    return None if is_hit else earlier[-1]
 
 
 def _orphan(timeline: Timeline, overlap: Violation, stale: LeaseLeadership, rival: LeaseLeadership) -> Diagnosis | None:
@@ -113,16 +167,12 @@ def _orphan(timeline: Timeline, overlap: Violation, stale: LeaseLeadership, riva
         return None
     faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.takes_down)
     fault = next((fault for fault in faults if fault.took_effect <= state.time <= timeline.until(fault)), None)
-    lines = [
-        _fault_line(fault, host) if fault else StoryLine(state.time, f"{host} exits", state.op, host),
-        StoryLine(state.time + SLACK_NS, f"{host} still acts, although its process is gone", host=host),
-        _first_act_line(rival),
-        _ending_line(timeline, _last_in(timeline, overlap, stale), _last_in(timeline, overlap, rival)),
-    ]
+    line = _fault_line(fault, host) if fault else StoryLine(state.time, f"{host} exits", state.op, host)
+    line = line._replace(text=f"{line.text}, but {host}'s acts go on")
     ended = "exited" if fault is None else "was stopped" if is_graceful(fault) else "was killed"
-    why = f"{host} {ended}, but a process that it had started went on, and acted beside {rival.host}"
-    moment = (state.time, overlap.until or state.time)
-    return Diagnosis(f"{why} for {_length(overlap)}", lines, moment, servers=[host, rival.host])
+    why = f"after {host} {ended}, a process that it had started kept acting beside {rival.host}"
+    lines = [line, _first_act_line(rival), _ending_line(timeline, overlap)]
+    return Diagnosis(why, lines, (state.time, overlap.until or state.time))
 
 
 def _exit_outlived(timeline: Timeline, stale: LeaseLeadership, before: int) -> Transition | None:
@@ -140,125 +190,95 @@ def _exit_outlived(timeline: Timeline, stale: LeaseLeadership, before: int) -> T
     return None
 
 
-def _last_in(timeline: Timeline, overlap: Violation, first: LeaseLeadership) -> LeaseLeadership:
-    """A candidate's last leadership in an overlap, which goes on through a new token or a `LEAD`."""
-    later = (
-        leadership
-        for leadership in timeline.lease_leaderships.of(first.host)
-        if leadership.since < (overlap.until or 0)
-    )
-    return max([first, *later], key=lambda leadership: leadership.since)
-
-
-def _length(overlap: Violation) -> str:
-    return duration(round(overlap.numbers.get("overlap_s", 0) * 1e9))
-
-
-def _went_on(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership, overlap: Violation) -> str:
-    if _acts_to_the_end(timeline, last := _last_in(timeline, overlap, old)):
-        length = duration(max(0, last.until - new.since))
-        return f"still acted when the run ended, {length} after {new.host} had taken over"
-    span = next((span for span in old.spans if span.until >= new.since), old.spans[-1])
-    if span.since > new.since:
-        length = duration(max(0, (overlap.until or 0) - span.since))
-        return f"acted for another {length}, although {new.host} had taken over"
-    return f"still acted {_length(overlap)} after {new.host} had taken over"
+# ---- the other promises ----------------------------------------------------------------------------------------------
 
 
 def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Nobody acted for longer than the bound, although a candidate could have."""
-    if violation.since is None or violation.until is None:
-        return None
     timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
-    since, until = violation.since, violation.until
-    before = [pair for pair in timeline.lease_leaderships.spans() if pair[0].since <= since + SLACK_NS]
-    able = join_names(violation.servers) if violation.servers else "a candidate"
-    could = f"{able} could reach the store" if timeline.voters else f"{able} could have"
-    bound = f"The bound of {violation.numbers.get('bound_s', 0):g} s runs out, and nobody acts"
-    lines: list[StoryLine | None] = [StoryLine(violation.time, bound), _recovery_line(timeline, since, until)]
-    if not before:
-        return Diagnosis(f"No candidate began to act, although {could}", lines, (since, until))
-    span, old = max(before, key=lambda pair: pair[0].until)
-    cut_short = LeaseLeadership(old.host, old.token, [other for other in old.spans if other.since <= span.since])
-    blame = disruptions.blame(cut_short, max(since, span.until + disruptions.lease_ns))
-    waiters = violation.servers or timeline.candidates
-    healed = [other for host in waiters for other in disruptions.of(host, span.until, since) if other.is_hard]
-    last_healed = max((o for o in healed if o.until <= since + SLACK_NS), key=lambda o: o.until, default=None)
-    error = _error(timeline, old, max(old.since, span.until - SLACK_NS), span.until + disruptions.lease_ns)
-    lives_on = not any(state.role == "down" for state in timeline.between(old.host, span.until - SLACK_NS, since))
-    if error and lives_on:
-        blame, last_healed = _before(blame, error), None
-    lines += [
-        _error_line(old.host, error),
-        disruption_line(timeline, blame.disruption, blame.inferred),
-        _end_line(last_healed, until),
-        StoryLine(span.until, f"{old.host} acts for the last time", span.last_op, old.host),
-        StoryLine(blame.exit.time, f"{old.host} exits", blame.exit.op, old.host) if blame.exit else None,
+    since, until, spans = violation.since or 0, violation.until or 0, timeline.lease_leaderships.spans()
+    if not (before := [pair for pair in spans if pair[0].since <= since + SLACK_NS]):
+        return None
+    last, old = max(before, key=lambda pair: pair[0].until)
+    holder = LeaseLeadership(old.host, old.token, [span for span in old.spans if span.since <= last.since])
+    blame = disruptions.blame(holder, max(since, last.until + disruptions.lease_ns))
+    faults = [blame.disruption] if blame.disruption else []
+    if faults and _errors(timeline, old.host, last.until - SLACK_NS, faults[0].since - SLACK_NS):
+        faults = []  # it had failed before
+    # A fault on the candidates that waited matters only if it spared none.
+    waits = [_while_waiting(timeline, disruptions, host, since) for host in violation.servers]
+    earlier = [one for own in waits if all(waits) for one in own[:1]]
+    is_down = any(state.role == "down" for state in timeline.between(old.host, last.until - SLACK_NS, until))
+    if not is_down:
+        opening = f"{_after(timeline, faults, old.host)} stopped acting but kept running, and "
+    else:
+        opening = f"after {old.host} exited, " if blame.exit and not faults else _after(timeline, faults)
+    could = "could reach the store" if timeline.voters else "could have acted"
+    could += f" for longer than the bound of {violation.numbers.get('bound_s', 0):g} s"
+    outage = duration(round(violation.numbers.get("outage_s", 0) * 1e9) or until - last.until)
+    why = f"{opening}nobody acted for {outage}, although {join_names(violation.servers)} {could}"
+    start = min([last.until, *(fault.since for fault in faults)])
+    errors = _error_lines(timeline, timeline.candidates, start - SLACK_NS, until)
+    recovery = next((pair for pair in spans if pair[0].since > since + SLACK_NS), None)
+    lines = [
+        *_fault_lines(timeline, faults),
+        _stop_line(old.host, last),
+        StoryLine(recovery[0].since, f"{recovery[1].host} acts at last", recovery[0].op, recovery[1].host)
+        if recovery
+        else StoryLine(min(timeline.shutdown, timeline.now), "The run ends, and nobody has acted since"),
+        *errors[:1],
+        *_fault_lines(timeline, earlier),
+        *errors[1:],
+        *(_end_line(fault, until) for fault in faults),
     ]
-    why = f"{old.host} stopped acting{_when(timeline, old.host, blame)}, and nobody took over in time, although {could}"
-    if lives_on and error:
-        why = f"{_raised(timeline, old.host, error, blame)}, and stopped acting. Nobody took over in time"
-    if lives_on and (error or blame.disruption is None or blame.inferred):
-        why += f". {old.host}'s process went on, so it may have kept the lease"
-    return Diagnosis(why, lines, (min(span.until, since), until))
+    return Diagnosis(why, lines, (min(last.until, since), until))
 
 
 def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A leadership had the token of another, or a lower one."""
     timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
-    leaderships = _leaderships_of(timeline, proof)
-    if len(leaderships) < 2:
+    if len(leaderships := _leaderships_of(timeline, proof)) < 2:
         return None
     old, new = leaderships[0], leaderships[-1]
-    blame = disruptions.blame(old, new.since, new.host)
-    lines = [_first_act_line(old), _takeover_line(old, new, None), disruption_line(timeline, blame.disruption, True)]
-    twice = _granted_twice(timeline, disruptions, old, new, Blame())
-    cause = twice if twice and twice.inferred else Diagnosis("", lines, (new.since, new.since))
+    restarts = [] if began_together(timeline, old, new) else _on_store(disruptions, new.host, old.since, new.since)
+    faults = [*restarts, *_faults(timeline, disruptions, old, new)]
     what = f"the same token as {old.host}, {new.token}"
     if violation.code == "token-decreased":
         what = f"token {new.token}, which is lower than {old.host}'s earlier {old.token}"
-    why = f"{new.host} got {what}{cause.why}"
-    return cause._replace(why=why, servers=list(dict.fromkeys([old.host, new.host])))
+    lines = [_first_act_line(old), _first_act_line(new), *_fault_lines(timeline, faults)]
+    why = f"{_after(timeline, faults)}{new.host} acted with {what}"
+    return Diagnosis(why, lines, (new.since, new.since), servers=list(dict.fromkeys([old.host, new.host])))
 
 
 def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A holder acted when its lease had surely ended."""
     timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
-    leaderships = _leaderships_of(timeline, proof)
-    if not leaderships or violation.until is None:
+    if not (leaderships := _leaderships_of(timeline, proof)) or violation.since is None or violation.until is None:
         return None
-    leadership, late_ns = leaderships[-1], round(violation.numbers.get("late_s", 0) * 1e9)
-    expiry = violation.until - late_ns
-    blame = disruptions.blame(leadership, expiry, effects=("cut",))
-    rival = next((other for other in timeline.lease_leaderships.all if other.since > leadership.since), None)
+    holder, expiry, until = leaderships[-1], violation.since, violation.until
+    host, cut = holder.host, disruptions.blame(holder, expiry, effects=("cut",)).disruption
+    faults, last = [cut] if cut else [], next((span for span in holder.spans if span.until >= until), holder.spans[-1])
     lines = [
+        *_fault_lines(timeline, faults),
         StoryLine(
-            expiry,
-            f"{leadership.host}'s lease of {disruptions.lease_ns / 1e9:g} s has surely ended",
-            host=leadership.host,
+            expiry, f"{host}'s lease of {disruptions.lease_ns / 1e9:g} s has surely ended, but it still acts", host=host
         ),
-        StoryLine(leadership.until, _last_act(timeline, leadership), leadership.spans[-1].last_op, leadership.host),
-        disruption_line(timeline, blame.disruption),
-        _takeover_line(leadership, rival, blame.disruption) if rival and rival.since <= leadership.until else None,
-        _first_act_line(leadership),
+        StoryLine(last.until, f"that goes on until {_ending(timeline, host, last)}", last.last_op, host),
+        *_error_lines(timeline, [host], expiry - disruptions.lease_ns, until),
+        *(_end_line(fault, last.until) for fault in faults),
     ]
-    why = f"{_lost(timeline, leadership, blame)}, and still acted {duration(late_ns)} after the lease had ended"
-    return Diagnosis(why, lines, (blame.disruption.since if blame.disruption else expiry, violation.until))
+    why = f"{_after(timeline, faults, host)} still acted {duration(until - expiry)} after its lease had expired"
+    return Diagnosis(why, lines, (cut.since if cut else expiry, until))
 
 
 def takeover_story(timeline: Timeline, takeover: Takeover) -> Diagnosis:
     """The story of a takeover that broke no promise."""
-    old, new, blame = takeover.old, takeover.new, takeover.blame
-    disruption, last = blame.disruption, old.spans[-1]
-    later = f", {duration(old.until - disruption.since)} later" if disruption and old.until > disruption.since else ""
+    old, new, disruption = takeover.old, takeover.new, takeover.blame.disruption
+    gap = f", after {duration(takeover.length_ns)} in which nobody acted" if takeover.length_ns > 0 else ""
     lines = [
-        _takeover_line(old, new, None, f", after {duration(takeover.length_ns)} in which nobody acted")
-        if takeover.length_ns > 0
-        else _takeover_line(old, new, disruption),
-        disruption_line(timeline, disruption, blame.inferred),
-        StoryLine(old.until, f"{old.host} acts for the last time{later}", last.last_op, old.host)
-        if later or disruption is None
-        else None,
+        _first_act_line(new, gap),
+        *_fault_lines(timeline, [disruption] if disruption else []),
+        _stop_line(old.host, old.spans[-1]) if disruption is None or old.until > disruption.since else None,
         _end_line(disruption, new.since) if disruption and disruption.effect == "store" else None,
     ]
     since = min(old.until, disruption.since if disruption else old.until, new.since)
@@ -269,65 +289,75 @@ def describe_takeover(timeline: Timeline, takeover: Takeover) -> str:
     """Why the old holder lost its lease, as a clause: "n2 was cut off from the store"."""
     host, blame = takeover.old.host, takeover.blame
     if blame.disruption is not None:
-        return _state(timeline, blame.disruption, host)
+        return _state(timeline, blame.disruption)
     if blame.exit is not None:
         return f"{host} exited by itself ({blame.exit.ending or blame.exit.reason})"
     return f"no fault hit {host}"
 
 
-# ---- a lease that was granted twice ----------------------------------------------------------------------------------
+# ---- the faults and the errors ---------------------------------------------------------------------------------------
 
 
-def _granted_twice(
-    timeline: Timeline, disruptions: Disruptions, old: LeaseLeadership, new: LeaseLeadership, blame: Blame
-) -> Diagnosis | None:
-    """Its `why` is only the circumstance, to follow a sentence: ". Before that, n3 was paused while it waited"."""
-    begins: list[StoryLine | None] = [
-        _first_act_line(old),
-        _first_act_line(new, f", {duration(new.since - old.since)} after {old.host}"),
-    ]
-    is_sudden = began_together(timeline, old, new)
-    if blame.disruption is not None and blame.disruption.is_hard and not is_sudden:
-        return None
-    expired = [other for leadership in (old, new) for other in _while_waiting(timeline, disruptions, leadership)]
-    waited = max(expired, key=lambda other: other.until, default=None)
-    restarts = disruptions.on_store(old.since, new.since)
-    if restarts and not (waited and is_sudden):
-        lines = [*begins, _fault_line(restarts[-1], inferred=True)]
-        why = f". The {fault_name(restarts[-1])} may have cost the store its data"
-        return Diagnosis(why, lines, (restarts[-1].took_effect, new.since), True, [old.host, new.host])
-    if waited is None:
-        advice = ". Check that they compete for the same one, and that only the leader acts"
-        return Diagnosis(advice, begins, (old.since, new.since)) if is_sudden and blame.disruption is None else None
-    previous = (
-        [leadership for leadership in timeline.lease_leaderships.all if leadership.since < old.since][-1:]
-        if is_sudden
-        else []
-    )
-    handovers = [disruptions.blame(leadership, old.since, old.host).disruption for leadership in previous]
-    who = "it" if subjects(waited.fault) == [waited.host] else waited.host
-    held = timeline.lease_leaderships.during(waited.host, waited.since - SILENCE_NS, waited.since) is not None
-    doing, did = ("holds", "held the lease") if held else ("waits for", "waited")
-    line = _fault_line(waited.fault, waited.host, f" while {who} {doing} the lease", inferred=True)
-    lines = [*begins, line, *(disruption_line(timeline, handover) for handover in handovers)]
-    waiter = waited.host if waited.effect == "store" else "it"
-    why = f". Before that, {_state(timeline, waited, '')} while {waiter} {did}"
-    return Diagnosis(why, lines, (waited.since, new.since), True, [old.host, new.host])
+def _faults(
+    timeline: Timeline,
+    disruptions: Disruptions,
+    old: LeaseLeadership,
+    new: LeaseLeadership,
+    effects: tuple[Effect, ...] = (),
+) -> list[Disruption]:
+    """The faults to name for the start of `new`, by the rules above."""
+    blame = disruptions.blame(old, new.since, new.host, effects)
+    own = [one for one in (blame.disruption, blame.earlier) if one]
+    waits = (one for own in (old, new) for one in _while_waiting(timeline, disruptions, own.host, own.since))
+    expired = sorted((one for one in waits if disruptions.is_long(one, new.since)), key=lambda one: -one.until)[:1]
+    if expired and began_together(timeline, old, new):
+        earlier = [one for one in timeline.lease_leaderships.all if one.since < old.since][-1:]
+        return [*expired, *filter(None, (disruptions.blame(one, old.since, old.host).disruption for one in earlier))]
+    if own and not blame.inferred:
+        return own
+    recent = max(old.since, new.since - 3 * disruptions.lease_ns)
+    has_failed = (own and own[0].is_hard) or _errors(timeline, old.host, recent, new.since)
+    return _on_store(disruptions, new.host, recent, new.since) or (own if has_failed else expired or own)
 
 
-def _while_waiting(timeline: Timeline, disruptions: Disruptions, leadership: LeaseLeadership) -> list[Disruption]:
-    """The disruptions that outlasted a lease while this leadership's process waited for it."""
-    starts = [state.time for state in timeline.between(leadership.host, 0, leadership.since)]
-    earlier = [
-        other.until for other in timeline.lease_leaderships.of(leadership.host) if other.since < leadership.since
-    ]
-    since = max([0, *starts, *earlier])
-    waiting = disruptions.of(leadership.host, since, leadership.since)
-    return [
-        o
-        for o in waiting
-        if o.effect != "down" and disruptions.is_long(o._replace(since=max(o.since, since)), leadership.since)
-    ]
+def _on_store(disruptions: Disruptions, host: str, since: int, until: int) -> list[Disruption]:
+    """The last fault on the store's processes or disks in this time, if there is one."""
+    faults = disruptions.on_store(since, until)
+    return [one for one in disruptions.of(host, since, until) if one.fault in faults][-1:]
+
+
+def _waits_since(timeline: Timeline, host: str, time: int) -> int:
+    """The start of a candidate's process, or its last act before this time if that is later."""
+    starts = [state.time for state in timeline.between(host, 0, time)]
+    acts = [span.until for span, own in timeline.lease_leaderships.spans() if own.host == host and span.until < time]
+    return max([0, *starts, *acts])
+
+
+def _while_waiting(timeline: Timeline, disruptions: Disruptions, host: str, until: int) -> list[Disruption]:
+    """What kept a candidate's process from the store during its wait.  The long ones come first, the latest first."""
+    since = _waits_since(timeline, host, until)
+    hard = [one for one in disruptions.of(host, since, until) if one.is_hard and one.effect != "down"]
+    return sorted(hard, key=lambda one: (disruptions.is_long(one, until), one.since), reverse=True)
+
+
+def _errors(timeline: Timeline, host: str, since: int, until: int) -> list[Note]:
+    return [error for error in timeline.candidate_errors.get(host, []) if since <= error.time <= until]
+
+
+def _error_lines(timeline: Timeline, hosts: Iterable[str], since: int, until: int) -> list[StoryLine]:
+    """The error that these candidates reported most often in this time, and then the one that was new last."""
+    kinds: defaultdict[str, list[tuple[Note, str]]] = defaultdict(list)
+    errors = [(error, host) for host in hosts for error in _errors(timeline, host, since, until)]
+    for error, host in sorted(errors):
+        kinds[re.sub(r"\d+", "", error.text)].append((error, host))
+    lines = []
+    for reports in [max(kinds.values(), key=len), [*kinds.values()][-1]] if kinds else []:
+        (error, host), names = reports[0], sorted({host for _, host in reports})
+        s = "s" if len(names) == 1 else ""
+        verb = f"keep{s} reporting" if len(reports) >= REPEATS_MIN * len(names) else f"report{s}"
+        text = f'{join_names(names)} {verb} "{truncate(error.text, QUOTE_MAX)}"'
+        lines.append(StoryLine(error.time, text, error.op, host))
+    return list(dict.fromkeys(lines))
 
 
 # ---- phrases and lines -----------------------------------------------------------------------------------------------
@@ -343,127 +373,79 @@ def _leaderships_of(timeline: Timeline, proof: Sequence[Op]) -> list[LeaseLeader
     ]
 
 
-def _state(timeline: Timeline, disruption: Disruption, holder: str, subject: str = "") -> str:
-    """Such as "n2 was cut off from the store".  `subject` replaces the holder's name."""
-    who = subject if subject and disruption.host == holder else disruption.host
+def _state(timeline: Timeline, disruption: Disruption) -> str:
+    """Such as "n2 was cut off from the store"."""
     store = "the store" if timeline.voters else "the other candidates"
     clause = CAUSES[disruption.cause].in_run
-    return clause.format(old=who, was="was", hit="was", servers=store, fault=fault_name(disruption.fault))
+    return clause.format(old=disruption.host, was="was", hit="was", servers=store, fault=fault_name(disruption.fault))
 
 
-def _when(timeline: Timeline, holder: str, blame: Blame) -> str:
-    if blame.disruption is None:
-        return " when it exited" if blame.exit else ""
-    state = _state(timeline, blame.disruption, holder, "it")
-    return f", probably because {state}" if blame.inferred else f" when {state}"
+def _after(timeline: Timeline, faults: Sequence[Disruption], subject: str = "") -> str:
+    """The opening of a sentence, up to its subject if one is given: "after n2 was paused, it"."""
+    if not faults:
+        return subject
+    first = faults[0]
+    is_own = first.effect in ("down", "paused", "cut")
+    event = _state(timeline, first) if is_own or first.effect == "slow" else f"the {fault_name(first.fault)}"
+    event += " (the store)" if not is_own and first.fault.targets == timeline.voters else ""
+    has_led = timeline.lease_leaderships.during(first.host, first.since - SILENCE_NS, first.since)
+    event += " while it waited" if is_own and not has_led else ""
+    return f"after {event}, {'it' if is_own and subject == first.host else subject}"
 
 
-def _error(timeline: Timeline, leadership: LeaseLeadership, since: int, until: int) -> Note | None:
-    """The first error that a holder reported in this time."""
-    errors = timeline.candidate_errors.get(leadership.host, [])
-    return next((error for error in errors if since <= error.time <= until), None)
-
-
-def _before(blame: Blame, error: Note) -> Blame:
-    """A fault that began after an error has not caused it."""
-    return blame if blame.disruption and blame.disruption.since <= error.time else Blame(exit=blame.exit)
-
-
-def _raised(timeline: Timeline, host: str, error: Note, blame: Blame) -> str:
-    when = f" after {_state(timeline, blame.disruption, host, 'it')}" if blame.disruption else ""
-    return f'{host} reported "{truncate(error.text, QUOTE_MAX)}"{when}'
-
-
-def _error_line(host: str, error: Note | None) -> StoryLine | None:
-    return error and StoryLine(error.time, f'{host} reports "{truncate(error.text, QUOTE_MAX)}"', error.op, host)
-
-
-def _lost(timeline: Timeline, leadership: LeaseLeadership, blame: Blame) -> str:
-    return f"{leadership.host} lost its lease{_when(timeline, leadership.host, blame)}"
-
-
-def _fault_line(fault: InjectedFault, host: str | None = None, detail: str = "", inferred: bool = False) -> StoryLine:
+def _fault_line(fault: InjectedFault, host: str, detail: str = "") -> StoryLine:
     host = subjects(fault)[0] if len(subjects(fault)) == 1 else host
-    return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id, inferred)
+    return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id)
 
 
-def disruption_line(timeline: Timeline, disruption: Disruption | None, inferred: bool = False) -> StoryLine | None:
-    """The line for the start of a fault that was in a holder's way; None without one."""
-    if disruption is None:
-        return None
-    it = "it" if subjects(disruption.fault) == [disruption.host] else disruption.host
-    details = {"cut": f", so {it} cannot reach the store", "store": ", so the store is unavailable"}
-    detail = details.get(disruption.effect, "") if timeline.voters else ""
-    return _fault_line(disruption.fault, disruption.host, detail, inferred)
+def _fault_lines(timeline: Timeline, disruptions: Iterable[Disruption]) -> list[StoryLine]:
+    """A line for the start of each fault."""
+    lines: dict[str, StoryLine] = {}
+    for host, effect, fault, _, _ in disruptions:
+        who = "it" if subjects(fault) == [host] else "they" if host in subjects(fault) else host
+        details = {"cut": f", so {who} cannot reach the store", "store": ", so the store is unavailable"}
+        lines.setdefault(fault.id, _fault_line(fault, host, details.get(effect, "") if timeline.voters else ""))
+    return list(lines.values())
 
 
-def _end_line(disruption: Disruption | None, before: int) -> StoryLine | None:
+def _end_line(disruption: Disruption, before: int) -> StoryLine | None:
     """The line for the end of a fault, if it ended before this time."""
-    if disruption is None or disruption.fault.stopped is None:
-        return None
     fault = disruption.fault
     ended = disruption.until if fault.stop_requested is None else fault.stop_requested
-    text = f"{fault_clause(fault, begins=False)} after {duration(ended - disruption.since)}"
-    return StoryLine(ended, text, None, disruption.host, fault.id) if ended <= before else None
-
-
-def _token(leadership: LeaseLeadership) -> str:
-    return "" if leadership.token is None else f" with token {leadership.token}"
+    line = StoryLine(ended, fault_clause(fault, begins=False), None, disruption.host, fault.id)
+    return line if fault.stopped is not None and ended <= before else None
 
 
 def _first_act_line(leadership: LeaseLeadership, detail: str = "") -> StoryLine:
-    return StoryLine(
-        leadership.since,
-        f"{leadership.host} begins to act{_token(leadership)}{detail}",
-        leadership.spans[0].op,
-        leadership.host,
-    )
+    token = "" if leadership.token is None else f" with token {leadership.token}"
+    text = f"{leadership.host} begins to act{token}{detail}"
+    return StoryLine(leadership.since, text, leadership.spans[0].op, leadership.host)
 
 
-def _takeover_line(
-    old: LeaseLeadership, new: LeaseLeadership, disruption: Disruption | None, detail: str = ""
-) -> StoryLine:
-    later = f", {duration(new.since - disruption.since)} after the fault began" if disruption else ""
-    verb = "gets the lease again" if new.host == old.host else "takes over"
-    return StoryLine(new.since, f"{new.host} {verb}{_token(new)}{later}{detail}", new.spans[0].op, new.host)
+def _stop_line(host: str, span: ActingSpan) -> StoryLine:
+    return StoryLine(span.until, f"{host} stops acting", span.last_op, host)
 
 
-def _acts_to_the_end(timeline: Timeline, leadership: LeaseLeadership) -> bool:
-    end = min(timeline.shutdown, timeline.now)
-    return end - leadership.until <= timeline.lease_leaderships.silence_ns(leadership.host)
+def _ending(timeline: Timeline, host: str, span: ActingSpan) -> str:
+    """How a span ended, as a clause.  A holder that had to be killed or paused has not stopped by itself."""
+    if min(timeline.shutdown, timeline.now) - span.until <= timeline.lease_leaderships.silence_ns(host):
+        return "the run ends"
+    for fault in timeline.faults.values():
+        is_near = fault.happened and abs(fault.took_effect - span.until) <= SILENCE_NS
+        if is_near and (host in fault.takes_down or host in fault.affected("paused")):
+            return (
+                f"{host} is {'stopped' if is_graceful(fault) else 'killed' if host in fault.takes_down else 'paused'}"
+            )
+    states = timeline.between(host, span.until - SLACK_NS, span.until + SILENCE_NS)
+    return f"{host} exits" if any(state.role == "down" for state in states) else f"{host} stops acting"
 
 
-def _last_act(timeline: Timeline, leadership: LeaseLeadership) -> str:
-    """How a leadership ended: a holder that had to be killed has not stopped by itself."""
-    if _acts_to_the_end(timeline, leadership):
-        return f"The run ends, and {leadership.host} still acts"
-    states = timeline.between(leadership.host, leadership.until - SLACK_NS, leadership.until + SILENCE_NS)
-    if not any(state.role == "down" for state in states):
-        once = len(leadership.spans) > 1 and leadership.spans[-1].acts == 1
-        return f"{leadership.host} acts {'once more' if once else 'for the last time'}"
-    faults = (fault for fault in timeline.faults.values() if fault.happened and leadership.host in fault.takes_down)
-    fault = next((f for f in faults if abs(f.took_effect - leadership.until) <= SILENCE_NS), None)
-    return f"{leadership.host} acts until {f'the {fault_name(fault)} ({fault.id})' if fault else 'it exits'}"
-
-
-def _ending_line(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership) -> StoryLine:
-    if _acts_to_the_end(timeline, old) and _acts_to_the_end(timeline, new):
-        last = min(old, new, key=lambda leadership: leadership.until)
-        return StoryLine(last.until, "The run ends, and both still act", last.spans[-1].last_op, last.host)
-    if not timeline.voters and new.until < old.until:
-        return StoryLine(new.until, _last_act(timeline, new), new.spans[-1].last_op, new.host)
-    text = _last_act(timeline, old)
-    if new.until < old.until - SILENCE_NS:
-        text += f"; {new.host} had stopped {duration(old.until - new.until)} earlier"
-    return StoryLine(old.until, text, old.spans[-1].last_op, old.host)
-
-
-def _recovery_line(timeline: Timeline, since: int, until: int) -> StoryLine:
-    """The end of a wait is often no takeover: a fault began, or the run was over."""
-    spans = (pair for pair in timeline.lease_leaderships.spans() if pair[0].since > since + SLACK_NS)
-    if (first := next(spans, None)) is None:
-        return StoryLine(until, "Nobody acts again in this run")
-    span, leadership = first
-    return StoryLine(
-        span.since, f"{leadership.host} acts at last, after {duration(span.since - since)}", span.op, leadership.host
-    )
+def _ending_line(timeline: Timeline, overlap: Violation) -> StoryLine | None:
+    """The end of the last time in which both acted."""
+    if not overlap.spans:
+        return None
+    end, spans = overlap.spans[-1][1] + SLACK_NS, timeline.lease_leaderships.spans()
+    lasts = {own.host: span for span, own in spans if own.host in overlap.servers and span.since <= end}
+    host, span = min(lasts.items(), key=lambda pair: pair[1].until)
+    text = f"the {'last ' if len(overlap.spans) > 1 else ''}overlap lasts until {_ending(timeline, host, span)}"
+    return StoryLine(span.until, text, span.last_op, host)

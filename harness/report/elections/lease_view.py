@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.facts.table import Table
 from onethrone.checker.leases.excuses import EXCUSES
+from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import LeaseTerms
@@ -109,6 +110,7 @@ def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> 
     return {
         "a": since // US,
         "b": until // US,
+        "spans": [[a // US, b // US] for a, b in overlap.spans or [(until, until)]],
         "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
         "stale": hosts.index(leaderships[0].host) if has_older else None,
         "isLimit": is_limit,
@@ -121,8 +123,7 @@ def _excuse(limit: Violation) -> str:
 
 
 def _length_ns(overlap: Violation) -> int:
-    since, until = span_of(overlap)
-    return until - since
+    return round(overlap.numbers.get("overlap_s", 0) * 1e9)
 
 
 def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
@@ -169,7 +170,7 @@ def _in_between(takeover: Takeover, overlaps: Sequence[_Overlap]) -> Figure:
         since, until = span_of(overlap)
         is_then = since <= min(old.until, new.until) + SLACK_NS and new.since <= until
         if is_then and {old.host, new.host} == set(overlap.servers):
-            both = f"both acted for {duration(until - since)}"
+            both = f"both acted {describe_spans(overlap.spans)}" if overlap.spans else "the old holder acted again"
             return Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (a limit)", link="limits")
     if takeover.length_ns < 0:
         return Figure(f"the old holder's last act was seen {duration(-takeover.length_ns)} later")

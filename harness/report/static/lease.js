@@ -42,21 +42,20 @@ const drawPart = (a, b, y, color, texts) => {
 };
 /* The acts of the old holder within each overlap: on its lane, and on the row of who acts, which begins at `top`. */
 export const drawOverlaps = (top) => {
-  for (const { a, b, hosts, stale, isLimit } of run.lease?.overlaps ?? []) {
-    if (xOf(b) < size.gutter - WIDTH_MIN || xOf(a) > size.width) continue;
+  for (const { spans, hosts, stale, isLimit } of run.lease?.overlaps ?? []) {
     const color = isLimit ? colors.limit : colors.bad;
     const both = `${namesOf(hosts)} both act`;
     const marked = stale === null ? hosts : [stale];
     const doing = stale === null ? 'acting' : 'still acting';
-    const drawBoth = (since, until) =>
-      drawPart(since, until, top, color, [`${both} for ${duration(Math.min(b, until) - since)}`, both, 'both']);
-    if (stale === null) drawBoth(a, b);
-    for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
-      const since = Math.max(a, r.a);
-      const until = r.b - b < LAST_ACT ? r.b : b;
-      if (stale !== null) drawBoth(since, until);
-      const texts = [doing + epochOf(r.e), doing];
-      if (drawPart(since, until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
+    for (const [a, b] of spans) {
+      if (xOf(b) < size.gutter - WIDTH_MIN || xOf(a) > size.width) continue;
+      const length = duration(b - a);
+      drawPart(a, b, top, color, [`${both} for ${length}`, `both for ${length}`, length]);
+      for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
+        const until = r.b - b < LAST_ACT ? r.b : b;
+        const texts = [doing + epochOf(r.e), doing];
+        if (drawPart(Math.max(a, r.a), until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
+      }
     }
   }
 };

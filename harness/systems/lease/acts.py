@@ -3,6 +3,7 @@
 The model.  The host matches, dates and folds (`acts_on_host`), so a candidate that acts 100 times a second costs the
 controller nothing, and its log stays small.  Hosts have no RE2, so `for_host` translates a pattern for Python's `re`.
 Only `error` is matched here, and exceptions are found without it: one may end the work or the renewals, and not both.
+A line with the level of a warning or an error is only a symptom, for stories to quote: faults make such lines normal.
 
 >>> for_host(r"term (?<token>[[:digit:]]+) of \\Qa.b\\E\\z")
 'term (?P<token>[0-9]+) of a\\\\.b\\\\Z'
@@ -41,6 +42,10 @@ NOT_RUN = (126, 127)
 _TRACEBACK = "Traceback (most recent call last):"
 _UNCAUGHT = re.compile(r"""panic: .|Exception in thread ".*" .|thread '.*' panicked """)
 """How Go, Java and Rust begin to report an exception.  Python names it after its traceback."""
+_WARNING = re.compile(
+    r"""(?:\b(?:WARN|WARNING|ERROR|FATAL|CRITICAL)\b|level["=: ]+(?:warn|error|fatal)\w*|^[WEF]\d{4} .*?\])\W*(\w.*)"""
+)
+"""The message after a level, in plain logs, logfmt, JSON and klog."""
 
 _POSIX_CLASSES = {
     "alnum": "0-9A-Za-z",
@@ -140,7 +145,7 @@ class CandidateLogParser:
     def __init__(self, errors: Sequence[patterns.Source] = (), *, probed: bool = False) -> None:
         self._patterns = patterns.PatternSet("patterns", {"error": errors})
         self._probed = probed
-        self._errors = ErrorLimiter()
+        self._errors, self._warnings = ErrorLimiter(), ErrorLimiter()
         self._in_traceback = False
         self._process_ns: int | None = None
         """When the process started that prints now.  None after its exit."""
@@ -149,6 +154,9 @@ class CandidateLogParser:
         if not line.startswith(PREFIX):
             if message := self._error_in(plain(line)):
                 yield from self._errors.report(WHEN_READ, signature_of(message), plain(line))
+            elif not self._in_traceback and (warning := _WARNING.search(plain(line), 0, LINE_MAX)):
+                for report in self._warnings.report(WHEN_READ, signature_of(warning[1]), warning[1]):
+                    yield CandidateReport(WHEN_READ, "symptom", {"kind": "warning", "line": report.line})
             return
         try:
             record = msgspec.json.decode(line[len(PREFIX) :], type=_Record)

@@ -69,7 +69,7 @@ def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: i
 
 def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Path) -> None:
     script = Script().acts("n2", 3, 10).acts("n3", 15, 60).acts("n2", 40, 42).pause("n4", 5, 6)
-    assert "n2 had led before, and acted again while n3 led" in str(opening(script, tmp_path))
+    assert "n2 stopped, but began again while n3 still acted" in str(opening(script, tmp_path))
 
 
 def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
@@ -144,25 +144,60 @@ def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> No
 
 def test_a_slow_store_excuses_no_overlap_and_the_story_blames_it(tmp_path: Path) -> None:
     story = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
-    assert "n2 lost its lease when the store was too slow to answer it, and still acted" in story
-    assert "20.000 s  The store answers n2 4 s late. [f1]" in story
+    assert "After the store was too slow to answer n2, n2 did not stop" in story
+    assert "20.000 s  The store answers n2 4 s late." in story
 
 
 def test_the_story_of_an_overlap(tmp_path: Path) -> None:
-    assert [line.strip() for line in str(opening(scripts.overlap(), tmp_path)).splitlines()] == [
-        "n2 lost its lease when it was cut off from the store, and still acted 24.80 s after n3 had taken over.",
+    story = opening(scripts.overlap(), tmp_path)
+    assert [story.why, *(f"{line.time / 1e9:.3f} s  {line.text}" for line in story.lines)] == [
+        "After n2 was cut off from the store, it did not stop when n3 began to act; both acted for 24.80 s.",
         "3.000 s  n2 begins to act with token 1.",
-        "20.000 s  n2 is cut off from n1, so it cannot reach the store. [f1]",
-        "30.000 s  n3 takes over with token 2, 10.00 s after the fault began; n2 still acts.",
-        "50.000 s  The partition ends after 30.00 s. [f1]",
-        "55.000 s  n2 acts for the last time.",
+        "20.000 s  n2 is cut off from n1, so it cannot reach the store.",
+        "30.000 s  n3 begins to act with token 2; n2 still acts.",
+        "50.000 s  The partition ends.",
+        "55.000 s  The overlap lasts until n2 stops acting.",
     ]
+
+
+def begins_again() -> Script:
+    """n2 stops in time during each of two cuts, and acts again after each without a `LEAD`."""
+    script = Script().add(2.9, "n2", "lead", {}).acts("n2", 3, 24).cut("n2", 20, 40).acts("n3", 30)
+    return script.acts("n2", 41, 48).cut("n2", 46, 70).acts("n2", 71, 81)
+
+
+def test_a_holder_that_began_again_is_told_apart_and_its_silences_do_not_count(tmp_path: Path) -> None:
+    script = begins_again().add(20.5, "n2", "symptom", {"kind": "warning", "line": "connection reset"})
+    for at_s in (21, 22, 23):
+        script.add(at_s, "n2", "symptom", {"kind": "warning", "line": f"timeout in try {at_s}"})
+    story, verdict = opening(script, tmp_path), check(tmp_path)
+    assert "n2 and n3 both acted for 7.00 s and again for 9.80 s" in verdict.headline
+    assert verdict.violations[0].numbers["overlap_s"] == 16.8
+    assert story.why.endswith("although n3 had taken over; both acted for 7.00 s and again for 9.80 s.")
+    assert "it stopped in time, but began again without announcing a win" in story.why
+    assert {
+        (21, 'n2 keeps reporting "timeout in try 21".'),
+        (24, "n2 stops acting."),
+        (41, "n2 begins to act again, once the fault has ended."),
+    } <= {(line.time // 10**9, line.text) for line in story.lines}
+
+
+def test_candidates_that_never_acted_together_are_not_said_to(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 24, 1).cut("n2", 20, 45).acts("n3", 30, 40, 2).acts("n2", 46, token=1)
+    story = opening(script, tmp_path)
+    assert "n2 acted again once n3 had taken over" in check(tmp_path).headline
+    assert story.why.endswith("began again with its old token 1, although n3 had taken over.")
+
+
+def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
+    assert "nobody acted for 50.00 s" in opening(scripts.no_takeover(), tmp_path).why
+    assert "No candidate took over for 50.00 s" in check(tmp_path).headline
 
 
 @pytest.mark.parametrize("rival_s", [3.1, 30])
 def test_the_story_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
     script = Script().acts("n2", 3, 40, 1).acts("n2", 40.2, 60, 3).acts("n2", 80, 81, 4).acts("n3", rival_s, token=2)
-    assert re.findall(r"(\d+)\.\d+ s  n2 acts for the last time", str(opening(script, tmp_path))) == ["60"]
+    assert re.findall(r"(\d+)\.\d+ s  The overlap lasts until n2 stops", str(opening(script, tmp_path))) == ["60"]
 
 
 def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:
@@ -179,53 +214,55 @@ def stale_for_good() -> Script:
 @pytest.mark.parametrize(
     ("script", "words", "faults"),
     [
-        (stale_for_good(), "still acted when the run ended, ", ["f1"]),
-        (scripts.limit(), "n2 lost its lease when it was paused, and acted for another 3.80 s", ["f1"]),
+        (stale_for_good(), "did not stop when n3 began to act; n2 and n4 both acted", ["f1"]),
+        (scripts.limit(), "when it resumed, although n3 had taken over; both acted for 3.80 s", ["f1"]),
         (scripts.granted_twice(), "n3 was cut off from the store while it waited", ["f1", "f3"]),
         (
             Script().acts("n2", 3, 20).pause("n1", 20, 40).add(41, "n2", "lead", {}).acts("n2", 42).acts("n3", 60),
-            "the store was unavailable while n2 held the lease",
+            "After the pause of n1 (the store), n2 did not stop",
             ["f1"],
         ),
-        (scripts.no_takeover(), "n2 stopped acting when it was killed, and nobody took over", ["f1"]),
-        (scripts.without_store(), "when n2 was cut off from the other candidates", ["f1"]),
-        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "Check that they compete for the same one", []),
+        (scripts.no_takeover(), "After n2 was killed, nobody acted", ["f1"]),
+        (scripts.no_takeover().cut("n3", 5, 17), "After n2 was killed, nobody acted", ["f1"]),
+        (Script().acts("n2", 3, 20).cut("n2", 20, 90).pause("n1", 5, 12), "n2 was cut off", ["f1", "f2"]),
+        (scripts.without_store(), "After n2 was cut off from the other candidates", ["f1"]),
+        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "began to act at almost the same time", []),
         (
             Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
-            "n3 got token 1, which is lower than n2's earlier 7. The kill of n1 may have cost the store its data",
+            "After the kill of n1 (the store), n3 acted with token 1, which is lower than n2's earlier 7",
             ["f1"],
         ),
         (
             raises(Script().acts("n2", 3, 20).cut("n2", 20.5, 22).acts("n3", 70), 20.1),
-            'n2 reported "KeyError: 7", and stopped acting. Nobody took over in time. n2\'s process went on',
+            "n2 stopped acting but kept running, and nobody acted",
             [],
         ),
         (
             raises(Script().acts("n2", 3).cut("n2", 20, 21, "refuse").acts("n3", 30), 20.1),
-            '"KeyError: 7" after it was refused by the store. That probably ended its renewals, but it still acted',
+            'n2 reports "KeyError: 7"',
             ["f1"],
         ),
         (
             raises(Script().acts("n2", 3).cut("n3", 5, 17).acts("n3", 30), 20),
-            'n2 reported "KeyError: 7". That probably ended its renewals',
+            'n2 reports "KeyError: 7"',
             [],
         ),
-        (raises(scripts.overlap(), 25), "n2 lost its lease when it was cut off", ["f1"]),
+        (raises(scripts.overlap(), 25), "After n2 was cut off", ["f1"]),
         (
             Script().acts("n2", 3, 20).kill("n2", 20.1, 25).acts("n2", 20.2, 25).acts("n2", 25.2).acts("n3", 30),
-            "n2 was killed, but a process that it had started went on, and acted beside n3",
+            "After n2 was killed, a process that it had started kept acting beside n3",
             ["f1"],
         ),
         (
             Script(claimed=["lease-expiry"]).acts("n2", 3, 33).cut("n2", 20, 50).acts("n3", 34),
-            "still acted 2.79 s after the lease had ended",
+            "still acted 2.79 s after its lease had expired",
             ["f1"],
         ),
     ],
 )
 def test_each_story_names_its_cause(tmp_path: Path, script: Script, words: str, faults: list[str]) -> None:
     story = opening(script, tmp_path)
-    assert words in story.why
+    assert words in str(story)
     assert story.faults == faults
 
 
@@ -317,6 +354,13 @@ def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path)
     assert red > 3 * blue
     red, green, blue, _ = color(scripts.limit(), 52, "paused")
     assert blue > red > green
+
+
+@pytest.mark.browser
+def test_the_lanes_have_the_figures_of_the_headline(open_report: Open, tmp_path: Path) -> None:
+    page = open_report(begins_again().write(tmp_path), check(tmp_path))
+    page.wait_for_function("() => performance.getEntriesByName('ready').length")
+    assert {"7.00 s", "9.80 s"} <= {label[-6:] for label in drawn_labels(page, "0")}
 
 
 @pytest.mark.browser

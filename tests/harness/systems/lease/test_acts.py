@@ -256,6 +256,23 @@ def test_exceptions_are_errors_without_a_pattern() -> None:
     assert [report.line for report in reports if isinstance(report, ReportedError)] == errors
 
 
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("2026-01-02 03:04:05,678 WARNING redis: timeout", "redis: timeout"),
+        ('time=1 level=error msg="no lease"', 'msg="no lease"'),
+        ("E0102 03:04:05.678 1 leaderelection.go:332] cannot renew", "cannot renew"),
+        ("INFO finished without an error today", None),
+    ],
+)
+def test_a_warning_is_a_symptom_and_no_error(line: str, message: str | None) -> None:
+    reports = list(acts.CandidateLogParser().parse(line))
+    assert [report.fields["line"] for report in reports if isinstance(report, CandidateReport)] == [message][
+        : bool(message)
+    ]
+    assert not any(isinstance(report, ReportedError) for report in reports)
+
+
 def test_a_line_that_is_read_late_is_dated_before_the_stop_of_its_own_process() -> None:
     order = ReportOrder()
     order.on_stop(2 * SECOND)
