@@ -59,7 +59,7 @@ def _violation(run: Path, promise: str) -> tuple[str, Story]:
     """The damage and the story of a promise's worst violation; empty if the history cannot be read."""
     try:
         verdict = recheck(run)
-        story = story_of(read(run), verdict, promise) or NO_STORY
+        story = story_of(read(run), verdict, promise, is_shrunk=True) or NO_STORY
     except (HistoryError, InvalidValue):
         return "", NO_STORY
     texts = (damage.text for damage in verdict.damage if verdict.worst_first[damage.violation - 1].promise == promise)

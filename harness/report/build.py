@@ -21,6 +21,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.results import Violation
+from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
@@ -47,7 +48,7 @@ from onethrone.harness.report.incident import comparison, incident_page
 from onethrone.harness.report.incident.incident_view import IncidentView, incident_view
 from onethrone.harness.report.members import member_table
 from onethrone.harness.report.narrative import describe_op
-from onethrone.harness.report.next_steps import known_finding, next_steps
+from onethrone.harness.report.next_steps import is_shrunk, known_finding, next_steps
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.report.story import tell
@@ -92,7 +93,7 @@ class _Run:
         reader = read(history)
         ops = reader if shown is None else incident_page.within(reader, shown, proof_indexes)
         self.timeline = Timeline(group)
-        self.record = RunRecord(self.timeline, violations)
+        self.record = RunRecord(self.timeline, violations, is_shrunk(history))
         for op in ordered(self._collect(ops, proof_indexes)):
             self.record.feed(op)
         self.logs.read(self.folder, self.timeline)
@@ -200,7 +201,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
         "unharmed": verdict.unharmed,
-        "untestable": visible(verdict.untestable.sentence),
+        "untestable": visible(Untestable(verdict.untestable.faults).sentence),
         "violated": by_damage(rows, verdict),
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),
@@ -213,7 +214,6 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "clients": run.clients.view(),
         "longest_without_leader": verdict.without_leader,
         "longest_without_write": verdict.without_write,
-        "boot_ns": None if verdict.longest.boot_s is None else round(verdict.longest.boot_s * 1e9),
         "leaders": _leader_metrics(timeline, table, verdict),
         "changes": who_led.changes,
         "elections": who_led if isinstance(who_led, ElectionView) else None,

@@ -144,7 +144,7 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
         "names": [visible(name) for name in dict.fromkeys(names)],
         "i": fault.op,
         "t": [time // US for time in starts + stops],
-        "hosts": [lane_of[host] for host in _affected_hosts(fault) if host in lane_of],
+        "hosts": [lane_of[host] for host in affected_hosts(fault) if host in lane_of],
     }
 
 
@@ -180,7 +180,7 @@ def _evidence(by_host: Mapping[str, Any]) -> list[tuple[str, str]]:
     return [(visible(host), truncate(compact(by_host[host]), EVIDENCE_MAX)) for host in sorted(by_host)]
 
 
-def _affected_hosts(fault: InjectedFault) -> list[str]:
+def affected_hosts(fault: InjectedFault) -> list[str]:
     """The hosts that the fault was injected on, and those that its effects name."""
     in_effects = [hosts for effect in fault.effects for hosts in effect.values() if isinstance(hosts, list | dict)]
     return list(dict.fromkeys(str(host) for hosts in (fault.hosts, fault.links, *in_effects) for host in hosts))

@@ -250,7 +250,7 @@ def brief(path: Path, verdict: Verdict) -> Briefing:
     """That of a run's folder, or of a bare history.  Only a failed run's history is read.  Raises HistoryError."""
     if not verdict.violations:
         return Briefing(step=next_steps(path, verdict, Timeline.of(()))[0])
-    record = RunRecord.of(read(path), verdict.worst_first)
+    record = RunRecord.of(read(path), verdict.worst_first, is_shrunk(path))
     finding, step = known_finding(verdict, record.timeline), next_steps(path, verdict, record.timeline)[0]
     story = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
     return Briefing(story, finding.sentence if finding else "", step)
@@ -259,7 +259,7 @@ def brief(path: Path, verdict: Verdict) -> Briefing:
 def story_of(folder: Path, promise: str = "") -> str:
     """For a terminal: the story of a run's worst violation, or a promise's; empty if none.  Raises HistoryError."""
     worst_first = [violation for violation in recheck(folder).worst_first if promise in ("", violation.promise)]
-    return str(tell(RunRecord.of(read(folder), worst_first), worst_first[0])) if worst_first else ""
+    return str(tell(RunRecord.of(read(folder), worst_first, is_shrunk(folder)), worst_first[0])) if worst_first else ""
 
 
 def is_shrunk(folder: Path) -> bool:

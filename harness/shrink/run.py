@@ -149,7 +149,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
             damage = (each.text for each in result.verdict.damage if catalog.promise_of(each.code) == case.promise)
-            narrative = f"{next(damage)} {story_of(result.ops, result.verdict, case.promise)}"
+            narrative = f"{next(damage)} {story_of(result.ops, result.verdict, case.promise, is_shrunk=True)}"
         (out / STORY).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
         test.write_text(test_template.render(case, narrative), encoding="utf-8")

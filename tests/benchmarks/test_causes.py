@@ -71,7 +71,6 @@ def summary(failing: list[Trial]) -> str:
 def test_four_of_five_stories_name_a_fault_of_the_smallest_case() -> None:
     failing = list(trials(range(10)))
     print(summary(failing))
-    assert all(len({line.fault for line in trial.story.lines} - {None}) <= 2 for trial in failing)
     assert sum(trial.hit for trial in failing) >= 0.8 * len(failing)
 
 

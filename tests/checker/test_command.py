@@ -33,7 +33,7 @@ def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
     assert "Broken: stepping-down. At 3.72 s: n3 led epoch 1 without a quorum" in lines[0]
     assert any(line.split()[:2] == ["stepping-down", "INVALID"] for line in lines)
     assert any(line.split()[:2] == ["epochs", "valid"] for line in lines)
-    assert "n3 is cut off from n1 and n2, and has no quorum. [f1]" in result.stdout
+    assert "n3, the leader, is cut off from n1 and n2 (until" in result.stdout
     assert "ops 10, 21, 32; servers n3" in result.stdout
 
 

@@ -266,7 +266,7 @@ def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None,
         return _Reading(steps=(NextStep("Run it again", rerun_command(run)),) if folder else ())
     try:
         verdict, timeline = recheck(run), Timeline.of(read(run))
-        story = story_of(read(run), verdict, promise or None) or NO_STORY
+        story = story_of(read(run), verdict, promise or None, steps.is_shrunk(run)) or NO_STORY
     except (HistoryError, InvalidValue):
         return _Reading()
     return _Reading(

@@ -1,17 +1,16 @@
-"""Why a promise broke, as far as the history shows it.
+"""What the story of a violation is made of.
 
-A cause is found by reasoning backward from the proof of a violation, by the rules that every election protocol has.  A
-fault is named only if that leads to it.  To have been in force is not enough, and to have just ended is no excuse.
+A history shows what happened, and seldom why.  So a story states only events: those of the violation's proof, and the
+faults that hit its servers in that time.  The modules that read a proof name no fault.  They say which servers and
+which time matter, and one rule chooses the faults.
 
-    record      what the servers and the faults did, and the questions that the others ask about it
-    lines       the lines of a story, and the phrases that they share
-    elections   votes and epochs that were forgotten, and leaders that should not have been elected
-    writes      writes that were lost, and reads that should not have been possible
-    reads       reads that were stale
-    waits       a majority without a leader, and a leader without a majority
-    leases      candidates that acted at once or too late, nobody who took over, and bad tokens
+    record          what the servers, the clients and the faults did
+    lines           the lines of a story, and the phrases that they share
+    writes          the proofs of lost, diverged and duplicated writes, and of wrong reads
+    servers         the proofs of two leaders, forgotten votes and epochs, and crashes
+    waits           the proofs of missed bounds
+    circumstances   the rule that adds the faults, the new leaders and the repeated error to any of those
+    leases          candidates that acted at once or too late, nobody who took over, and bad tokens
 
-For any other violation, `surroundings` only tells what happened around it.
-
-`harness.report.story` chooses among them, and cuts the result to size.  Nothing here changes a verdict.
+`harness.report.story` puts them together.  Nothing here changes a verdict.
 """

@@ -26,8 +26,9 @@ from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.election_text import describe_activity, describe_leadership, describe_loss
 from onethrone.harness.report.formatting import duration, sentence, truncate, visible
 from onethrone.harness.report.outages import Activity, Stretches
-from onethrone.harness.report.story import LINES_MAX, Story
+from onethrone.harness.report.story import Story
 
+LINES_MAX = 5
 QUOTE_MAX = 140
 """Maximum length of the leader's own words."""
 

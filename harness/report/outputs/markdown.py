@@ -19,6 +19,7 @@ import msgspec
 from onethrone.checker.history import read
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
+from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.build import build
@@ -119,7 +120,7 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
         yield text(verdict.details)
     yield "" if verdict.valid is True else text(verdict.caveats)
-    yield from map(text, (verdict.longest.sentence, verdict.untestable.sentence))
+    yield from map(text, (verdict.longest.sentence, Untestable(verdict.untestable.faults).sentence))
 
 
 def _story(story: Story) -> Iterator[str]:

@@ -35,7 +35,7 @@ def test_a_stranded_application_is_told_once_with_its_error(tmp_path: Path) -> N
     verdict = story.check(tmp_path)
     assert verdict.headline.count("could not write") == 1
     assert "clients got 'read-only'" in verdict.violations[0].message
-    assert 'A write through lb:5000 fails: "read-only"' in str(story_of(story.ops, verdict))
+    assert 'Clients kept getting "read-only"' in str(story_of(story.ops, verdict))
     assert "could not write" in write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
 
 

@@ -68,8 +68,8 @@ def test_a_claim_convicts_beyond_its_limit(run: dict[str, Any], codes: list[str]
     assert "Two primaries took" in page
     if codes:
         told = str(story_of(story.ops, verdict))
-        assert "n1 went on acknowledging writes after n2 had taken over" in told
-        assert "No fault is implicated" not in told
+        assert "n1 had never stopped leading, and went on acknowledging writes after n2 took over" in told
+        assert "No fault hit" not in told
 
 
 def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path: Path) -> None:
@@ -171,7 +171,7 @@ def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
     story.promote("n1", 11.2)
     story.writes("n1", 12, 12, 62)
     verdict = story.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
-    assert "n1 came back without writes" in str(story_of(story.ops, verdict))
+    assert "n1 led again after a restart" in str(story_of(story.ops, verdict))
     assert verdict.failover_cost is not None
     assert "check its persistence" in verdict.failover_cost.describe()
 

@@ -57,15 +57,6 @@ def test_each_anomaly_has_a_proof_a_story_and_a_picture(calls: Any, code: str, m
     assert [text for row in picture.rows for text, is_marked in row.cells or () if is_marked] == marked
 
 
-@pytest.mark.parametrize(("server", "at", "faults"), [("n3", 2.1, ["f1"]), ("n3", 3.095, [])])
-def test_the_report_of_a_fork_blames_no_fault_for_a_race(server: str, at: float, faults: Any, tmp_path: Path) -> None:
-    story = with_calls()
-    story.append(1, [1], server, at)
-    story.append(2, [2], "n2", 3.1)
-    (violation,) = story.check(tmp_path).violations
-    assert tell(RunRecord.of(story.ops, [violation]), violation).faults == faults
-
-
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_an_append_without_an_outcome_applies_late_or_never(is_killed: bool, tmp_path: Path) -> None:
     story = with_calls((1, "info"), (2, "info"), (3, [3]), (0, [3]), (0, [3, 1]))

@@ -1,4 +1,4 @@
-"""The story of a violation says why it happened, and names only the faults that mattered."""
+"""The story of a violation states its proof and the faults that hit its servers, and guesses nothing."""
 
 from __future__ import annotations
 
@@ -34,12 +34,11 @@ def story_in(history: histories.Story, folder: Path, promise: str) -> Story:
 
 def assert_well_formed(story: Story) -> None:
     times = [line.time for line in story.lines]
-    assert 0 < len(times) <= 5
+    assert 0 < len(times) <= 6
     assert times == sorted(times)
-    assert {line.fault for line in story.lines} - {None} == set(story.faults)
-    assert len(story.faults) <= 2
-    assert ("No fault is implicated" in story.why) is (not story.faults)
-    assert not any(word in str(story) for word in ("None", "nobody is", "does not show why"))
+    assert {line.fault for line in story.lines} - {None} <= set(story.faults)
+    assert story.faults or "No fault hit" in story.why
+    assert not any(word in str(story) for word in ("None", "inferred", "probably", "promise", "[f", "op "))
 
 
 def led(**run: object) -> histories.Story:
@@ -64,55 +63,48 @@ def test_every_reasoning_is_for_a_type_of_violation() -> None:
 # ---- real systems ----------------------------------------------------------------------------------------------------
 
 
-def test_lost_writes_are_explained_by_the_terms_that_servers_forgot() -> None:
+def test_diverged_servers_are_told_from_lost_writes() -> None:
     story = told(RECORDED / "forgets-term.jsonl.gz")
-    assert "forgot their term when they restarted" in story.why
-    assert story.faults == ["f16", "f16_2"]
-    assert [line.text for line in story.lines if line.inferred] == [
-        "n1 becomes the leader of term 3 without the writes."
-    ]
+    assert story.why.startswith("The servers diverged: n1 lacks writes that n2 and n3 still have. n1 took over")
+    assert story.why.endswith("n1, n2 and n3 had restarted without their term.")
+    assert story.faults[:2] == ["f16", "f16_2"]
     assert story.focus is not None
     assert story.focus[0] < 38.771 * S < story.focus[1] < story.lines[-1].time, "the loss, and not the final read"
+
+    story = told(RECORDED / "stale-zxid.jsonl.gz")
+    assert story.why == "n3 took over, and writes from n2's time as leader are lost."
+    assert sorted(story.faults) == ["f1", "f2", "f3"]
 
 
 def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() -> None:
     path = RECORDED / "forgets-term.jsonl.gz"
     assert check(path).damage[0].text == "Lost 53 of 186 acknowledged writes, and 15 more that clients had read."
     assert told(path).lines[-1].text == "The final read on n1 lacks 35 writes, and other final reads lack 33 more."
-    assert told(path).lines[0].text == "n1 is killed, and misses the writes that follow.", "by a cold start"
 
 
-def test_two_leaders_are_blamed_on_restarts_that_had_just_ended() -> None:
+def test_two_leaders_come_with_the_restarts_before_them_and_the_other_faults_are_counted() -> None:
     story = told(RECORDED / "forgets-term.jsonl.gz", "unique-leader")
-    assert story.why == "n1 and n2 forgot their term when they restarted, so term 1 could be won a second time."
-    assert sorted(story.faults) == ["f7", "f8"]
+    assert "had restarted without their term. Not shown: 3 more faults (pause, partition)." in story.why
+    assert {"f7", "f8"} <= set(story.faults)
     assert (story.lines[0].op, story.lines[-1].op) == (9, 280), "the ops of the proof"
 
 
-def test_a_follower_that_stored_an_epoch_before_its_log_wins_with_an_old_zxid() -> None:
-    story = told(RECORDED / "stale-zxid.jsonl.gz")
-    assert story.why.startswith("n3 stored epoch 3 before it had caught up")
-    assert story.faults == ["f3", "f1"]
-    assert "0x100000010, n2's at 0x20000001b" in story.lines[3].text
-    assert not any(line.inferred for line in story.lines)
+def test_an_outage_after_all_faults_names_those_that_led_to_it_and_quotes_the_error() -> None:
+    story = told(RECORDED / "nomad-handover.jsonl.gz")
+    assert story.why.endswith('Earlier, clients kept getting "leadership transfer in progress".')
+    assert "n1 is asked to step down (4 times, the last at 10.935 s)." in [line.text for line in story.lines]
+    assert not {"f8", "f9"} & set(story.faults), "they came after the bound"
 
 
-def test_writes_that_a_leader_without_a_quorum_took_are_put_down_to_that() -> None:
-    story = told(RECORDED / "half-quorum.jsonl.gz")
-    assert story.why.startswith("n3 had taken over without a quorum")
-    assert story.lines[0].text == "n3 becomes the leader of epoch 5 without a quorum."
-
-
-def test_a_wait_after_a_partition_is_blamed_on_the_backoff_of_tcp() -> None:
-    story = told(RECORDED / "backoff.jsonl.gz")
-    assert story.why.startswith("TCP had backed off during the partition")
-    assert story.why.endswith("(inferred).")
+def test_a_wait_after_a_partition_tells_of_the_backoff_of_tcp() -> None:
+    assert "TCP's next retry was up to 16.10 s away" in str(told(RECORDED / "backoff.jsonl.gz"))
 
 
 def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
     story = told(RECORDED / "nats-votes.jsonl.gz")
-    assert story.why == "n2 cleared its vote on disk when it stepped down, so it could have voted twice in that term."
-    assert [line.text for line in story.lines[1:3]] == ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
+    assert story.why == "n2 no longer had its vote on disk when it stepped down."
+    texts = ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
+    assert [line.text for line in story.lines[1:3]] == texts
 
 
 # ---- every violation -------------------------------------------------------------------------------------------------
@@ -131,17 +123,16 @@ def test_every_violation_of_a_history_has_a_story(path: Path) -> None:
 @pytest.mark.parametrize(
     ("bug", "why"),
     [
-        ("acks-before-logging", "lost data when they restarted"),
-        ("current-epoch-before-history", "before it had caught up"),
-        ("directory-not-synced", "before it had stored it safely"),
-        ("epoch-promised-twice", "restarted, and then voted a second time"),
-        ("epoch-not-above-own", "voted twice, so epoch"),
-        ("newleader-acked-before-logging", "lost data when it restarted, and still won"),
-        ("leader-silence-ignored", "kept waiting for"),
-        ("never-steps-down", "went on leading at the same time"),
-        ("trunc-skipped", "kept a write that was never committed"),
-        ("trunc-too-much", "when it synchronized again"),
-        ("votes-by-sid", "that it should have lost"),
+        ("acks-before-logging", "took over, and writes from n3's time as leader are lost"),
+        ("directory-not-synced", "its disk lacked the epoch that it had reported"),
+        ("epoch-promised-twice", "voted a second time in epoch 2 after a restart"),
+        ("epoch-not-above-own", "had never stopped leading"),
+        ("epoch-from-own-log", "a second time, after a restart"),
+        ("newleader-acked-before-logging", "had restarted without its latest log entries"),
+        ("leader-silence-ignored", "still took n3 for the leader"),
+        ("trunc-skipped", "They were never acknowledged"),
+        ("trunc-too-much", "The servers diverged"),
+        ("votes-by-sid", "although its log was behind"),
     ],
 )
 def test_the_story_of_a_planted_bug_describes_it(bug: str, why: str) -> None:
@@ -153,6 +144,15 @@ def test_the_story_of_a_planted_bug_describes_it(bug: str, why: str) -> None:
     assert story.faults
 
 
+def test_all_faults_of_a_shrunk_run_are_its_story() -> None:
+    case = load(TESTS / "bugs" / "leader-on-hearsay.json")
+    run = case.run()
+    whole, shrunk = (story_of(run.ops, run.verdict, is_shrunk=is_shrunk) for is_shrunk in (False, True))
+    assert whole is not None
+    assert shrunk is not None
+    assert set(whole.faults) < set(shrunk.faults) == {fault.id for fault in case.schedule.faults}
+
+
 # ---- which faults are named ------------------------------------------------------------------------------------------
 
 
@@ -162,15 +162,15 @@ def test_a_restart_that_has_ended_is_named_and_faults_in_force_are_not(tmp_path:
     history.fault("f2", "pause", [{"paused": ["n1"]}], begin=1.5, hosts=["n1"])
     restart(history, "f3", "n2", at=2, epoch=0)
     story = story_in(history, tmp_path, "epochs")
-    assert (story.why, story.faults) == ("n2 forgot its epoch when it restarted.", ["f3"])
+    assert (story.why, story.faults) == ("n2 went back to an earlier epoch after a restart.", ["f3"])
 
 
 @pytest.mark.parametrize(
-    ("inferred", "why"),
-    [(False, "n1 forgot its epoch when it restarted"), (True, "no server reported that it had forgotten")],
+    ("inferred", "has_forgotten"),
+    [(False, True), (True, False)],
 )
 def test_a_server_that_reports_only_its_leaderships_forgot_its_epoch_when_it_first_led_an_earlier_one(
-    inferred: bool, why: str, tmp_path: Path
+    inferred: bool, has_forgotten: bool, tmp_path: Path
 ) -> None:
     history = histories.Story(3)
     history.entries = [entry for entry in history.entries if entry[-1].f != "state"]  # they report epochs
@@ -192,21 +192,22 @@ def test_a_server_that_reports_only_its_leaderships_forgot_its_epoch_when_it_fir
     history.add("n1", "info", "state", {"sid": 1, "role": "LOOKING", "granted": {"epoch": 3, "to": 2}}, at=15)
     lead("n2", 2, at=16)
     story = story_in(history, tmp_path, "unique-leader")
-    assert why in story.why
-    assert inferred or story.faults == ["f1"]
+    assert ("n1 had restarted without its epoch" in story.why) is has_forgotten
+    assert inferred or story.faults[0] == "f1"
 
 
-def test_no_fault_is_implicated_if_none_concerned_the_server(tmp_path: Path) -> None:
+def test_no_fault_is_named_if_none_concerned_the_server(tmp_path: Path) -> None:
     history = led()
     restart(history, "f1", "n1", at=2)
     history.epochs["n2"] = (0, 0)
     history.state("n2", at=2.2)
     story = story_in(history, tmp_path, "epochs")
-    assert story.why.endswith("No fault is implicated.")
+    assert story.why.endswith("without a restart. No fault hit n2 at the time.")
+    assert not story.faults
     assert_well_formed(story)
 
 
-def test_a_lost_write_is_blamed_on_a_restart_that_came_after_a_change_of_leader(tmp_path: Path) -> None:
+def test_a_write_that_one_server_lacks_comes_with_its_later_restart(tmp_path: Path) -> None:
     history = led()
     history.create(1, at=1)
     history.elect("n2", epoch=2, at=2)
@@ -226,17 +227,6 @@ def test_a_kill_that_waited_for_a_write_stands_after_the_last_report_of_its_serv
     assert [line.fault is not None for line in story.lines] == [False, True, False]
 
 
-@pytest.mark.parametrize(("victims", "faults"), [(["n1"], []), (["n1", "n2"], ["f1"])])
-def test_a_fall_is_not_blamed_on_a_loss_that_the_leader_had_lived_with(
-    victims: list[str], faults: list[str], tmp_path: Path
-) -> None:
-    history = led()
-    history.fault("f1", "pause", [{"paused": victims}], begin=1, hosts=victims)
-    history.epochs["n3"] = (0, 0)
-    history.state("n3", at=30)
-    assert story_in(history, tmp_path, "epochs").faults == faults
-
-
 def test_a_server_that_has_followed_a_leader_since_is_not_blamed_on_an_old_fault(tmp_path: Path) -> None:
     history = led()
     history.fault("f1", "partition", cut("n1", "n2 n3"), begin=1, end=2)
@@ -247,32 +237,62 @@ def test_a_server_that_has_followed_a_leader_since_is_not_blamed_on_an_old_fault
     assert story_in(history, tmp_path, "convergence").faults == ["f2"]
 
 
-@pytest.mark.parametrize(("bug", "is_alike"), [("never-steps-down", False), ("leader-silence-ignored", True)])
-def test_servers_did_likewise_only_if_the_sentence_is_true_of_them(bug: str, is_alike: bool) -> None:
-    run = load(TESTS / "bugs" / f"{bug}.json").run()
-    assert ("likewise" in str(story_of(run.ops, run.verdict))) is is_alike
-
-
-def test_of_three_restarts_that_mattered_only_two_are_named(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("is_killed", "faults"), [(False, ["f1"]), (True, ["f2"])])
+def test_a_mild_fault_is_named_only_if_there_is_no_other(is_killed: bool, faults: list[str], tmp_path: Path) -> None:
     history = led()
-    for number, host in enumerate(history.hosts, 1):
-        restart(history, f"f{number}", host, at=number, epoch=0)
-    history.elect("n1", epoch=1, at=4)
-    story = story_in(history, tmp_path, "unique-leader")
-    assert story.why.startswith("n1, n2 and n3 forgot their epoch")
-    assert len(story.faults) == 2
+    history.fault("f1", "loss", [{"degraded": {"n2": ["n3"]}}], begin=1)
+    if is_killed:
+        restart(history, "f2", "n2", at=2, epoch=0)
+    history.epochs["n2"] = (0, 0)
+    history.state("n2", at=2.8)
+    assert story_in(history, tmp_path, "epochs").faults == faults
 
 
-@pytest.mark.parametrize(("effect", "inferred"), [("drops", False), ("degraded", True)])
-def test_a_fault_that_only_disturbs_a_link_is_blamed_as_an_inference(
-    effect: str, inferred: bool, tmp_path: Path
+def test_a_power_cut_of_a_killed_server_comes_first_and_keeps_its_name(tmp_path: Path) -> None:
+    history = led()
+    history.fault("f2", "power-cut", [{"down": ["n2"]}], begin=2.2, end=2.4, hosts=["n2"])
+    restart(history, "f1", "n2", at=2, epoch=0)
+    story = story_in(history, tmp_path, "epochs")
+    assert story.faults == ["f2", "f1"]
+    assert "n2 dies in a power cut" in str(story)
+
+
+def test_a_server_that_cannot_start_comes_with_the_fault_after_which_it_never_served(tmp_path: Path) -> None:
+    history = led()
+    restart(history, "f1", "n1", at=1)
+    history.follow("n1", "n3", 1, at=1.8)
+    history.fault("f2", "kill", [{"down": ["n1"]}], begin=3, end=4, hosts=["n1"])
+    history.stopped("n1", at=3.01)
+    history.fault("f3", "partition", cut("n1", "n2 n3"), begin=6, end=9)
+    history.phase("everyone", at=9.5)
+    for at in (4.1, 7, 10, 20):
+        history.add("n1", "info", "started", {}, at=at)
+        history.add("n1", "info", "stopped", {"how": "exit", "code": 1, "last_lines": ["bad journal"]}, at=at + 0.1)
+    history.end(at=30)
+    story = story_in(history, tmp_path, "no-crash")
+    assert story.why.startswith("n1 exited each time that it was started")
+    assert story.faults == ["f2"]
+
+
+@pytest.mark.parametrize(("again", "stance"), [(False, "had never stopped leading"), (True, "had begun to lead again")])
+def test_a_leader_that_never_stopped_is_told_from_one_that_began_again(
+    again: bool, stance: str, tmp_path: Path
 ) -> None:
     history = led()
-    history.fault("f1", "partition", [{effect: {"n1": ["n3"]}}], begin=1, end=2)
-    history.state("n1", at=1.5)
-    history.end(at=9)
-    first = story_in(history, tmp_path, "convergence").lines[0]
-    assert (first.fault, first.inferred) == ("f1", inferred)
+    history.fault("f1", "partition", cut("n3", "n1 n2"), begin=1, end=5)
+    history.create(1, at=1.2, server="n3")
+    history.elect("n2", epoch=2, at=1.5, voters="n1 n2")
+    if again:
+        history.state("n3", at=1.6)
+        history.state("n3", "LEADING", "broadcast", at=2, epoch=3, established=True)
+    history.create(2, at=2.2, server="n2")
+    history.create(3, at=2.5, server="n3")
+    history.phase("everyone", at=6)
+    for host in history.hosts:
+        history.read_all(host, [[2, 2]], at=7)
+    story = story_in(history, tmp_path, "durability")
+    assert story.why == f"n3 {stance}, and went on acknowledging writes after n2 took over."
+    assert story.faults == ["f1"]
 
 
 def test_a_leader_without_a_quorum_is_blamed_on_the_fault_that_lasted(tmp_path: Path) -> None:
@@ -294,16 +314,11 @@ def test_the_one_server_that_does_not_follow_is_named_with_its_reason(tmp_path: 
     history.end(at=9)
     story = story_in(history, tmp_path, "convergence")
     assert story.servers == ["n1"]
-    assert 'n1 started over 3 times ("refused\\u001b[2J")' in str(story)
+    assert 'n1 has started over 3 times ("refused\\u001b[2J")' in str(story)
 
 
-@pytest.mark.parametrize(
-    ("cut_off_at", "why"),
-    [(1.5, "n3 acknowledged the write although it had no quorum"), (2.5, "n3 acknowledged the write before a quorum")],
-)
-def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(
-    cut_off_at: float, why: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("cut_off_at", [1.5, 2.5])
+def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(cut_off_at: float, tmp_path: Path) -> None:
     history = histories.Story(3)
     for at, leader, hosts in ((1, "n3", "n1 n2 n3"), (3, "n1", "n1 n2"), (5, "n1", "n3")):
         for host in hosts.split():
@@ -315,7 +330,7 @@ def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(
     for host in history.hosts:
         history.read_all(host, [], at=7)
     story = story_in(history, tmp_path, "durability")
-    assert story.why.startswith(why)
+    assert story.why == "n1 took over, and writes from n3's time as leader are lost."
     assert story.faults == ["f1"]
     assert "epoch" not in str(story)
 
@@ -332,12 +347,10 @@ def _cut_off_follower(history: histories.Story) -> None:
 @pytest.mark.parametrize(
     ("events", "server", "why", "faults"),
     [
-        (_paused_leader, "n3", "n3 still acted as leader after n2 had taken over", ["f1"]),
-        (_cut_off_follower, "n1", "n1 answered reads from its own copy while a fault kept it from the leader", ["f1"]),
-        (_cut_off_follower, "n2", "n2 answered reads from its own copy, which lagged behind the leader's", []),
-        (lambda history: history.state("n1", at=1), "n1", "its own copy while it followed no leader", []),
-        (lambda history: history.elect("n1", epoch=2, at=2.5), "n1", "n1 had just become leader", []),
-        (lambda history: None, "n3", "n3 was the leader, and answered reads before it had applied the write", []),
+        (_paused_leader, "n3", "it had never stopped leading after n2 took over", ["f1"]),
+        (_cut_off_follower, "n1", "n1 answered a read with outdated data as a follower", ["f1"]),
+        (lambda history: history.state("n1", at=1), "n1", "while it followed no leader", []),
+        (lambda history: None, "n3", "n3 answered a read with outdated data as the leader", []),
     ],
 )
 def test_a_stale_read_is_explained_by_what_its_server_was(
@@ -357,11 +370,11 @@ def test_a_stale_read_is_explained_by_what_its_server_was(
 @pytest.mark.parametrize(
     ("run", "promise", "why"),
     [
-        ({}, "durability", "n2 let a client read a write before it was durable"),
+        ({}, "durability", "n2 let a client read a write that was never acknowledged"),
         ({"dirty_reads": True}, "linearizable-reads", "n2 let a client read a write that did not last"),
     ],
 )
-def test_a_value_that_was_only_read_blames_no_disk(
+def test_a_value_that_was_only_read_is_not_called_acknowledged(
     run: dict[str, bool], promise: str, why: str, tmp_path: Path
 ) -> None:
     history = histories.Story(3, claimed=["linearizable-reads"], **run)

@@ -21,7 +21,7 @@ def test_the_story_of_a_simulated_gray_outage_names_its_fault(tmp_path: Path) ->
     run = onethrone.simulate(seed=1, servers=3, schedule=mute, bug="leader-silence-ignored", results=tmp_path)
     story = story_of(read(run.folder), check(run.folder), "gray-failures")
     assert story is not None
-    assert story.why == "A majority was healthy and connected, but a one-way cut at n3 kept it from having a leader."
+    assert story.why.endswith("no common leader, beside a one-way cut at n3.")
     assert story.faults == ["f1"]
     assert onethrone.simulate(seed=1, servers=3, schedule=mute, results=tmp_path).valid is True
 

@@ -76,9 +76,7 @@ def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> No
     assert [row.change.cause for row in view["changes"].rows] == ["start", "disrupted"]
     assert view["opening"].why == "n3 had been removed, and still deposed the leader."
     story = view_of(disrupted(times=12), tmp_path)["opening"]
-    assert (
-        story.why == "n3 had been removed, but went on campaigning, and kept a healthy majority from having a leader."
-    )
+    assert story.why.endswith(", while n3 ran although it had been removed.")
     assert story.faults == ["f1"]
 
 
@@ -94,9 +92,7 @@ def test_the_story_says_of_which_voters_a_majority_is(tmp_path: Path) -> None:
 def test_the_story_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
     story = view_of(two_majorities(), tmp_path)["opening"]
     assert story.why.endswith("; the addition of n4 was undecided at the time.")
-    assert ("The addition of n4 begins, and stays undecided.", "f2") in [
-        (line.text, line.fault) for line in story.lines
-    ]
+    assert ("n4 is added.", "f2") in [(line.text, line.fault) for line in story.lines]
 
 
 def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path) -> None:
@@ -109,7 +105,7 @@ def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path
     story.started("n3", at=4.1)
     story.says("n3", "LOOKING", 4.2, accepted_epoch=0)
     story.says("n3", "LEADING", 5, epoch=2, established=True)
-    assert "although no server reported that it had forgotten" in view_of(story, tmp_path)["opening"].why
+    assert "restarted without" not in view_of(story, tmp_path)["opening"].why
 
 
 def test_an_unknown_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:

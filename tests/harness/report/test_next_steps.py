@@ -151,7 +151,7 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
 def test_the_terminal_gets_the_story_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
     story, finding, step = str(brief(folder, check(folder))).split("\n\n")
-    assert "forgot their term" in story
+    assert "restarted without their term" in story
     assert "0.3.16" in finding
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
@@ -201,5 +201,5 @@ def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path
 
 
 def test_the_story_of_an_own_promise_names_no_leader_of_many(tmp_path: Path) -> None:
-    assert "becomes the leader" in run_with_a_put(tmp_path)
-    assert "becomes the leader" not in run_with_a_put(tmp_path, groups=2)
+    assert "n3, the leader," in run_with_a_put(tmp_path)
+    assert "the leader" not in run_with_a_put(tmp_path, groups=2)

@@ -62,7 +62,7 @@ def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
     (card,) = morning.failures
     assert card.example.folder == "failures/g1/small/cases/epochs/run"
     assert card.example.damage == ["n1, n2 and n3 went back to an earlier term."]
-    assert card.example.why == "n1 forgot its term when it restarted."
+    assert card.example.why == "n1 went back to an earlier term after a restart."
     test = "results/night/failures/g1/small/cases/epochs/test_epochs.py"
     assert card.steps[0] == (
         "Try the release with the fix (3 runs)",

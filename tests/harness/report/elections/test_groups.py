@@ -55,7 +55,7 @@ def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explai
 
     view = view_of(story, tmp_path)
     assert [row["key"] for row in view["groups"]] == ["twice", "late"]
-    assert "did not complete an election" in cause(view)
+    assert "had no common leader" in cause(view)
     assert {row["promise"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
 
     assert cause(view_of(story, tmp_path, "late")) == cause(view)

@@ -48,7 +48,7 @@ def test_it_has_the_damage_the_story_the_next_command_and_all_lanes_at_that_mome
     assert 20e6 < opened[0] < 30e6
     assert 31e6 < opened[1] < 40e6
     lines = page.locator("#story li").count()
-    assert 2 <= lines <= 5
+    assert 2 <= lines <= 6
     labels = drawn_labels(page)
     assert {str(number) for number in range(1, lines + 1)} <= labels
     assert "partition: n1 is cut off from n2, n3, n4 and n5" in labels
@@ -99,7 +99,6 @@ def test_the_time_before_the_first_start_and_after_the_last_stop_is_not_without_
     page = open_story(open_report, story, tmp_path)
     assert 34e6 < view(page)[0] < view(page)[1] < 46e6
     expect(page.locator(".figures dd").first).to_have_text("0 ms")
-    expect(page.locator(".boot")).to_have_text(re.compile(r"The boot took (1\.9|2\.0)\d s"))
     labels = drawn_labels(page, "0")
     assert {"setup", "shutdown"} <= labels
     assert all(float(label.split()[-2]) < 2.1 for label in labels if label.startswith("no leader for"))

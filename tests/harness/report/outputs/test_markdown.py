@@ -32,7 +32,7 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
     parts = [
         "## pysyncobj 0.3.14: Lost 53 of 186 acknowledged writes, and 15 more that clients had read.",
         "Two leaders in term 1.",
-        "forgot their term",
+        "restarted without their term",
         "\n1. **",
         "Release 0.3.16 fixes it.",
         "$ onethrone run --schedule pysyncobj-0.3.14-lost-write.zip",
@@ -41,7 +41,7 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
         '"f":"read-all"',
     ]
     assert sorted(parts, key=output.index) == parts
-    assert "\n6. " not in output
+    assert "\n7. " not in output
     assert "logs\n" not in output, "it has none, so no such section"
     assert str(tmp_path) not in output
 

@@ -1,0 +1,204 @@
+"""The proofs against servers: two leaders, a leader that should not be, forgotten votes and epochs, and crashes."""
+
+from __future__ import annotations
+
+import msgspec
+
+from onethrone.checker.history import Op
+from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import Granted, Stopped
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.transitions import typed
+from onethrone.harness.report.causes.lines import (
+    Diagnosis,
+    Scope,
+    StoryLine,
+    elected_line,
+    in_quotes,
+    persistence,
+    quote,
+)
+from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
+from onethrone.harness.report.formatting import as_dict, timestamp
+from onethrone.harness.report.narrative import describe_op
+from onethrone.nemesis.formatting import join_names
+
+OUTPUT_MAX = 200
+"""Maximum length of a line of a crashed server's output."""
+
+
+def any_proof(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """The ops of a violation whose meaning we do not know, such as one of a custom promise."""
+    lines = [StoryLine(op.time, describe_op(op, group.words), op.index, op.server) for op in proof[-1:] + proof[:-1]]
+    moment = min([violation.time, *(op.time for op in proof)]), violation.time
+    why = f"{'Your' if violation.code.startswith(PREFIX) else 'The'} promise {violation.promise} broke"
+    scope = Scope(list(group.timeline.lanes), *moment)
+    return Diagnosis(why, lines, moment, scope=scope if proof else None)
+
+
+# ---- leaders ---------------------------------------------------------------------------------------------------------
+
+
+def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
+    """An epoch with two leaders, or with the same one twice."""
+    first, second = (_leadership(group, op) for op in (proof[0], proof[-1]))
+    if first is None or second is None or first is second:
+        return None
+    epoch, ended = f"{group.words.epoch} {violation.numbers.get('epoch', second.epoch)}", group.timeline.until(first)
+    if first.host == second.host:
+        restart = "a restart" if group.went_down(first.host, first.since, second.since) else "it had stopped leading"
+        why = f"{first.host} led {epoch} a second time, after {restart}"
+    elif ended > second.since:
+        why = f"{second.host} won {epoch} while {first.host} had never stopped leading it"
+    else:
+        why = f"{second.host} won {epoch}, which {first.host} had led until {timestamp(ended)}"
+    lines = [
+        elected_line(group, second, " again" if first.host == second.host else ", too"),
+        elected_line(group, first),
+    ]
+    scope = Scope(group.voters, first.elected, second.since)
+    return Diagnosis(why, lines, (second.elected, second.since), scope=scope)
+
+
+def two_primaries(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """The proof has the new primary's first write, and the old one's first and last after that."""
+    first, stale, last = proof[0], proof[1], proof[-1]
+    new, old = str(first.server), str(last.server)
+    winner = group.leadership_at(first.time, new)
+    stance = persistence(group, old, winner, stale.time)
+    lines = [
+        StoryLine(first.time, f"{new} acknowledges its first write", first.index, new),
+        StoryLine(last.time, f"{old} acknowledges its last write", last.index, old),
+        elected_line(group, winner) if winner else None,
+    ]
+    why = f"{old} {f'{stance}, and ' if stance else ''}went on acknowledging writes after {new} took over"
+    scope = Scope([old, new], winner.since if winner else first.time, stale.time)
+    return Diagnosis(why, lines, (first.time, last.time), scope=scope)
+
+
+def wrong_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """A leader whose log is behind those of its quorum, or that showed too few votes."""
+    op, numbers = proof[-1], violation.numbers
+    host = violation.leader or str(op.process)
+    flaw = "without showing who elected it"
+    if violation.code == "leader-behind":
+        ahead = [server for server in violation.servers if server != host]
+        flaw = f"although its log was behind that of {join_names(ahead) if ahead else 'its quorum'}"
+    elif "shown" in numbers:
+        flaw = f"with the support of only {numbers['shown']} of {numbers.get('voters')} voters"
+    leadership = group.leading_at(op.time, host)
+    line = (
+        elected_line(group, leadership)
+        if leadership
+        else StoryLine(op.time, f"{host} wins an election", op.index, host)
+    )
+    moment = min(line.time, op.time), op.time
+    scope = Scope(group.voters, group.unrest_before(moment[0]), op.time)
+    return Diagnosis(f"{host} became the {group.words.leader} {flaw}", [line], moment, servers=[host], scope=scope)
+
+
+def _leadership(group: Group, op: Op) -> Leadership | None:
+    """The leadership that an op established, or else the one that it belongs to."""
+    exact = (leadership for leadership in group.leaderships if leadership.op == op.index)
+    return next(exact, None) or group.leadership_at(op.time + SLACK_NS, str(op.process))
+
+
+# ---- a server contradicts itself -------------------------------------------------------------------------------------
+
+
+def contradiction(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """Two reports of one server, or a report and its disk: an epoch or a vote that changed or vanished."""
+    first, second = proof[0], proof[-1]
+    host, epoch = str(second.process), group.words.epoch
+    deed = {
+        "epoch-decreased": f"went back to an earlier {epoch}",
+        "double-vote": f"voted a second time in {epoch} {violation.numbers.get('epoch')}",
+        "vote-forgotten": f"no longer had its vote{' on disk' if second.f == 'stored' else ''}",
+        "epoch-not-stored": f"went down, and its disk lacked the {epoch} that it had reported",
+        "vote-not-stored": "went down, and its disk lacked the vote that it had reported",
+    }[violation.code]
+    lines = [_report_line(group, violation, op, op is first) for op in (first, second)]
+    state, leadership = group.state_at(host, first.time), group.leadership_at(second.time, host)
+    end = leadership.ended_by if leadership else None
+    if violation.promise == "stored":
+        occasion = ""
+    elif (state and state.role == "down") or group.went_down(host, first.time, second.time):
+        occasion = " after a restart"
+    elif end and end.is_report and abs(end.time - second.time) <= SLACK_NS:
+        occasion = " when it stepped down"
+        lines.append(StoryLine(end.time, f"{host} steps down{quote(end)}", end.op, host))
+    else:
+        occasion = ", without a restart"
+    since = first.time if occasion != ", without a restart" else min(first.time, second.time - group.run.detection_ns)
+    scope = Scope([host], min(since, second.time - SLACK_NS), second.time)
+    return Diagnosis(f"{host} {deed}{occasion}", lines, (second.time, second.time), scope=scope)
+
+
+def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """A current epoch above the accepted one."""
+    op, numbers, epoch = proof[-1], violation.numbers, group.words.epoch
+    host = str(op.process)
+    text = f"{host} is in {epoch} {numbers.get('current_epoch')}, but has only accepted {numbers.get('accepted_epoch')}"
+    why, scope = f"{host} was in a later {epoch} than it had accepted", Scope([host], op.time, op.time)
+    return Diagnosis(why, [StoryLine(op.time, text, op.index, host)], (op.time, op.time), scope=scope)
+
+
+def _report_line(group: Group, violation: Violation, op: Op, is_first: bool) -> StoryLine:
+    host, value, numbers = str(op.process), as_dict(op.value), violation.numbers
+    if violation.code in ("epoch-decreased", "epoch-not-stored"):
+        known = numbers.get("previous_epoch", numbers.get("epoch")) if is_first else None
+        if not is_first and violation.code == "epoch-decreased":
+            known = numbers.get("epoch")
+        epochs = (value.get(field) for field in ("accepted_epoch", "current_epoch"))
+        lowest = min((epoch for epoch in epochs if type(epoch) is int), default=None) if known is None else known
+        what = f"no {group.words.epoch}" if lowest is None else f"{group.words.epoch} {lowest}"
+    elif vote := msgspec.convert(value.get("granted"), Granted | None):
+        whom = "no vote" if isinstance(vote.to, str) else f"a vote for {group.run.host(vote.to)}"
+        what = f"{whom} in {group.words.epoch} {vote.epoch}"
+    else:
+        what = "no vote"
+    return StoryLine(
+        op.time, f"{host}'s disk has {what}" if op.f == "stored" else f"{host} reports {what}", op.index, host
+    )
+
+
+# ---- crashes ---------------------------------------------------------------------------------------------------------
+
+
+def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """An exit, and the server's last lines.  One that cannot start has been broken since it last served."""
+    op, host = proof[0], violation.servers[0]
+    states = [state for state in group.between(host, 0, op.time) if state.time < op.time or state.is_report]
+    served = max((state.time for state in states if settled(state)), default=0)
+    if op.f == "complaint":  # its agent stays up, so there is no exit to show
+        line = str(as_dict(op.value).get("line") or as_dict(op.value).get("signature"))
+        lines = [StoryLine(op.time, f"{host} logs once more: {in_quotes(line, OUTPUT_MAX)}", op.index, host)]
+        why = f"{host} never started again, even after all faults had ended"
+    else:
+        role = {"LEADING": " while it led", "FOLLOWING": " while it followed"}.get(
+            states[-1].role if states else "", ""
+        )
+        lines, why = _exit(op, host, role)
+    if violation.code == "crash":
+        since = op.time if states and settled(states[-1]) and group.record.faults.during(op.time, op.time) else None
+        scope = Scope([host], since or group.unrest_before(op.time), op.time)
+        return Diagnosis(why, lines, (op.time, op.time), scope=scope)
+    down = group.went_down(host, served, op.time) or next(group.between(host, served + 1), None)
+    since = down.time if down else served
+    restart = next((state.time for state in group.between(host, since + 1) if state.role != "down"), op.time)
+    if op.f != "complaint":
+        why = f"{host} exited each time that it was started, even after all faults had ended"
+    return Diagnosis(why, lines, (since, op.time), scope=Scope([host], since - SLACK_NS, min(restart, op.time)))
+
+
+def _exit(op: Op, host: str, role: str) -> tuple[list[StoryLine], str]:
+    stopped = typed(as_dict(op.value), Stopped)
+    output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
+    quotes = [in_quotes(line, OUTPUT_MAX) for line in output]
+    who = host if op.f == "stopped" else f"a child of {host}'s server"
+    ending = f": {quotes[0]}" if quotes else ", without a word"
+    lines = [StoryLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]
+    if quotes[1:]:
+        lines.append(StoryLine(op.time, f"{host}'s last lines include {' and '.join(quotes[1:])}", op.index, host))
+    return lines, f"{who} {stopped.describe()}, although nothing had killed it or broken its disk"
