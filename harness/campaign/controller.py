@@ -156,7 +156,7 @@ class Controller:
         self._machines = Machines(scheduler, folder, plan, self._on_machine_change)
         self.state = CampaignState(folder, plan, log, trust)
         self._clock = RunningClock()
-        self._notifier = Notifier(self.state, log)
+        self._notifier = Notifier(self.state, _announce)
         self._started_at = self._clock.now()
         self._stop_reason = ""
         """Why no more runs start; empty while they do."""
@@ -290,7 +290,7 @@ class Controller:
 
     def _on_machine_change(self, name: str, problem: str) -> None:
         self.state.append("machine", name=name, why=problem)
-        self._log(f"{name} takes no runs for now: {problem}" if problem else f"{name} takes runs")
+        _announce(f"{name} takes no runs for now: {problem}" if problem else f"{name} takes runs")
 
     def _halt(self, why: str, details: str = "") -> None:
         """Start no more runs.  The log has the `details` in place of `why`."""
@@ -589,6 +589,8 @@ class Controller:
                 worker.started_at >= shared.backoff_until or not shared.failures_in_a_row
             ):  # side by side, they count once
                 shared.failures_in_a_row += 1
+                if shared.failures_in_a_row == 2:
+                    _announce(f"runs keep failing on {worker.name}: {outcome.harness[0].why}")
                 until = self._clock.now() + backoff_s(shared.failures_in_a_row)
                 shared.backoff_until = max(shared.backoff_until, until)
 
@@ -605,7 +607,7 @@ class Controller:
         if (bool(why), self._disk_full) != (bool(self.state.totals.no_room), was_full):
             self.state.append("disk", why=why)
             if not self._stop_reason:
-                self._log(f"waiting for room: {why}" if why else "the disk has room again")
+                _announce(f"waiting for room: {why}" if why else "the disk has room again")
         for worker in self.workers if self._disk_full else ():
             if worker.child is not None:
                 worker.child.stop(DISK_FULL)
@@ -711,6 +713,10 @@ def _workers_on_hosts(plan: CampaignPlan) -> list[Worker]:
     local = local_ensembles(plan)
     others = [Worker(name, shared[name]) for name in plan.hosts.ensembles if name not in local]
     return others + [Worker(name, shared[name], pool) for _ in range(pool.maximum) for name in local]
+
+
+def _announce(text: str) -> None:
+    progress.current().announce(text)
 
 
 def _rss_mb() -> float:

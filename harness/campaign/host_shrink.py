@@ -5,8 +5,8 @@ failure. It takes that ensemble's time from ordinary runs, so:
 
 1.  It waits until every target has had its first run there.
 2.  A target of which nothing was shrunk yet goes first, and then the worst failure, as on the morning page.
-3.  One bug breaks several promises, in varying order. A failure is *covered*, and not shrunk, if the run of one that
-    was shrunk broke the same promise and was at least as bad.
+3.  One bug breaks several promises, in varying order. A failure is *covered*, and not shrunk, if a group of the same
+    failure (`related_groups`) was shrunk, and its run was at least as bad.
 4.  The time is limited for each failure, and for all together (`plan.Shrink`). Targets that wait share what is left.
     Nothing goes on past the end of the campaign. A resumed campaign continues the searches that were cut short.
 5.  A failure that did not come back is tried again with the next run that has it, within the same limits.
@@ -25,6 +25,7 @@ from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Severity
 from onethrone.harness.campaign.analysis.by_system import badness
+from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, Status, Totals
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import size_of
@@ -85,9 +86,10 @@ def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) 
     group = _group(job, totals)
     last = last_result(group)
     skipped = replace(last, attempts=last.attempts + 1, source=job.run)
+    same_failure = companions(group, totals.groups.values())
     for other in _shrunk_siblings(group, totals) if not last.ok else ():
-        if group.failure.signature.promise in _promises(other) and _severity(other) <= _severity(group):
-            message = f"Not shrunk: the run of {other.id} broke the same promise, and was shrunk."
+        if other in same_failure and _severity(other) <= _severity(group):
+            message = f"Not shrunk: it looks like the same bug as {other.id}, which was shrunk."
             return replace(skipped, status="covered", covered_by=other.id, message=message)
     if budget >= 2 * RUN_MIN_S:
         return None

@@ -18,6 +18,7 @@ import msgspec
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import host_shrink, journal, retention
+from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.totals import (
     FailureGroup,
     FollowUp,
@@ -33,6 +34,7 @@ from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, p
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.planning.swarm import takes_long
+from onethrone.harness.common import progress
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
@@ -254,8 +256,11 @@ class CampaignState:
 
     def follow_up(self, group: FailureGroup) -> None:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
-        damage = " ".join(group.failure.damage) or group.failure.message
-        self._log(f"{group.id}  a new failure of {group.target}{planted}: {damage}")
+        damage = next(iter(group.failure.damage), group.failure.message)
+        if others := companions(group, self.totals.groups.values()):
+            self._log(f"{group.id}  another symptom of {others[0].id}: {damage}")
+        else:
+            progress.current().announce(f"{group.id}  a new failure of {group.target}{planted}: {damage}")
         run = group.failure.folder
         if run and registry.is_simulated(group.failure.signature.system) and not group.failure.signature.is_custom:
             for kind in follow_up.KINDS:

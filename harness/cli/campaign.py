@@ -17,7 +17,7 @@ import click
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
@@ -43,7 +43,7 @@ from onethrone.harness.cli.options import (
     with_system,
 )
 from onethrone.harness.common import durations, exit_codes, provenance, toml
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, current
 from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option, trust
@@ -229,6 +229,9 @@ def _start(options: _Options) -> int:
     _check_cluster(plan, options)
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
+    names = dict.fromkeys(plans.system_label(target.system_name) for target in plan.targets)
+    hosts = join_with_and(list(dict.fromkeys(plan.hosts.ensembles)))
+    progress.announce(f"testing {join_with_and(list(names))} on {hosts} for {durations.text(plan.length_s)}")
     for line in speeds:
         progress.log(line)
     for target in expected.targets:
@@ -265,8 +268,10 @@ def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[st
     from onethrone.harness.campaign.planning import host_check
 
     if lacking := host_check.check(plan, log):
-        for why in lacking.values():
-            click.echo(f"onethrone: {why}; the campaign leaves it out", err=True)
+        first, *others = lacking.values()
+        click.echo(f"onethrone: {first}; the campaign leaves out {join_with_and(list(lacking))}", err=True)
+        for why in others:
+            log(why)
         plan = plans.with_hosts(plan, unsupported_faults=(*plan.hosts.unsupported_faults, *lacking))
     host_check.start_systems(plan, results, log)
     return plan
@@ -395,7 +400,7 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     log = progress.log
     run_folder = folders.reopen(folder)
     session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run), options.scheduler or "")
-    log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
+    progress.announce(f"results so far are in {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
     with run_folder.in_progress(), progress.task(round(length_s) or None):
@@ -418,8 +423,8 @@ def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = 
         click.echo(json.dumps((summary or {}) | {"valid": results.verdict.valid, "summary": text, **paths}))
     else:
         with warn_on_error(f"{folder}: the failures cannot be described"):
-            text = terminal.result(results)
-        click.echo(f"{text}\n{report}")
+            text = terminal.result(results, verbose=current().verbose)
+        click.echo(text)
     return results.verdict.exit_code
 
 

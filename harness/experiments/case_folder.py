@@ -51,7 +51,8 @@ def described(case: Case, schedule: Schedule, run: Path) -> Case:
     damage, story = _violation(run.resolve(), case.promise)
     explanation = list(filter(None, [story.why, *(line.text for line in story.lines)]))
     faults = [describe_fault(schedule, fault) for fault in schedule.faults]
-    return replace(case, damage=damage, explanation=explanation, faults=faults)
+    kinds = [fault.kind for fault in schedule.faults]
+    return replace(case, damage=damage, explanation=explanation, faults=faults, kinds=kinds)
 
 
 @lru_cache(maxsize=64)

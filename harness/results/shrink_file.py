@@ -39,6 +39,8 @@ class Case(msgspec.Struct, frozen=True):
     """The folder of a run that failed."""
     test: str = ""
     """The pytest file; empty if it could not be written."""
+    kinds: list[str] = []
+    """The kind of each fault."""
 
     @property
     def is_confirmed(self) -> bool:

@@ -115,6 +115,7 @@ def run_of_twin(target: str, *codes: str) -> tuple[str, JobOutcome]:
     met = [kind for kind in default_kinds() if kind not in ("disk-slow", "cpu-throttle")]
     outcome.coverage = Coverage({kind: {"leader": 1} for kind in met}, {"disk-slow": 1}, epochs=12)
     outcome.checked = dict.fromkeys(("unique-leader", "durability", "convergence", "availability", "no-crash"), 1)
+    outcome.untried = {"epochs": 1, "stepping-down": 1}
     outcome.longest = LongestTimes(3.2, 1.0, 3.4, 1.1)
     return target, outcome
 
@@ -137,7 +138,9 @@ def night_with_twins(folder: Path) -> Path:
 
 def _case(campaign: Path, promise: str, faults: list[str], failures: int) -> Case:
     folder = f"failures/g1/small/cases/{promise}"
-    case = Case(promise, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{promise}.py")
+    case = Case(
+        promise, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{promise}.py", ["kill"]
+    )
     (campaign / case.run).mkdir(parents=True)
     shutil.copy(RECORDED / "forgets-term.jsonl.gz", campaign / case.run / "history.jsonl.gz")
     (campaign / case.run / "schedule.json").touch()

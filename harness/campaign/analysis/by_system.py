@@ -4,13 +4,7 @@ A *system* here is a target of the plan, since two targets may be two releases o
 settings.  Its runs and those of its twin with faster timeouts are counted separately.
 They share their failures, which have a rate for each.
 
-The journal groups runs by their first violation.  One bug often breaks several promises in one run, in an order
-that varies.  So two groups of a system are one *failure* if the first violation of one also occurred in a run of the
-other:
-
-    g1  epoch-decreased, then two-leaders and lost-write     one failure, with a rate for each of the three
-    g2  two-leaders
-    g3  no-leader                                            another
+A *failure* is one or more of the journal's groups (`related_groups`).
 
 A rate stands only beside what it counts.  "Lost 35 of 164 writes" is about one run, so it never gets one.
 """
@@ -19,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from onethrone.checker import catalog
@@ -29,6 +23,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
 from onethrone.checker.vacuity import NO_CHANGE
+from onethrone.harness.campaign.analysis.related_groups import failures_among
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
@@ -58,8 +53,8 @@ class Rate(NamedTuple):
 
 
 def describe_rates(rates: Iterable[Rate]) -> str:
-    """Such as "2 of 3 runs and 40 of 812 fast runs"."""
-    return join_with_and([rate.phrase for rate in rates])
+    """Such as "2 of 3 runs and 40 of 812 fast runs".  A speed at which no run failed is left out."""
+    return join_with_and([rate.phrase for rate in rates if rate.failed])
 
 
 class DamageRate(NamedTuple):
@@ -73,8 +68,7 @@ class DamageRate(NamedTuple):
     """One for each rate of the failure."""
 
     def __str__(self) -> str:
-        rates = join_with_and([str(rate) for rate in self.rates])
-        return f"{self.title} in {rates}."
+        return f"{self.title} in {describe_rates(self.rates)}."
 
     def among(self, failed: int) -> str:
         """The sentence that follows one about `failed` failing runs."""
@@ -99,6 +93,21 @@ class SystemFailure(NamedTuple):
     first: Failure
     worst: Failure
     """The first run, and the first with the worst damage."""
+
+    @property
+    def own_groups(self) -> list[FailureGroup]:
+        """Two releases may share a group.  Its id and its follow-ups belong to the one that failed first."""
+        return [group for group in self.groups if group.target in self.targets]
+
+    @property
+    def id(self) -> str:
+        """What commands call it, such as "g1"; empty if it has no group of its own."""
+        return next((group.id for group in self.own_groups), "")
+
+    @property
+    def beginning(self) -> str:
+        """The title of its first run's first violation."""
+        return _title(self.first.signature.promise, self.first.signature.code, self.first)
 
     @property
     def bug(self) -> str:
@@ -140,7 +149,10 @@ class SystemResult(NamedTuple):
 
     @property
     def rate(self) -> Rate:
-        return Rate(self.counts.invalid, self.counts.completed, self.speedup)
+        """Fast runs whose violation came back at the user's own settings have failed, too."""
+        suspected = self.counts.suspected
+        failed = self.counts.invalid or (suspected.runs if suspected.came_back else 0)
+        return Rate(failed, self.counts.completed, self.speedup)
 
     @property
     def checked(self) -> str:
@@ -236,9 +248,9 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
         target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
     }
     for same in twins(plan, totals):
-        for groups in _related([group for group in totals.groups.values() if _notable(group, same)], same):
+        for groups in failures_among(totals.groups.values(), same):
             seen = {target: [(g, g.occurrences[target]) for g in groups if target in g.occurrences] for target in same}
-            rows = [(completed[target], seen[target]) for target in same if completed[target].runs]
+            rows = [(completed[target], seen[target]) for target in same if seen[target]]
             rates = tuple(rate._replace(failed=sum(each.runs for _, each in of_row)) for rate, of_row in rows)
             notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
@@ -286,6 +298,9 @@ def results(
             its_failures = [failure for failure in distinct if target in failure.targets]
             word = "expected" if expected else "invalid"
             outcome = _describe_failures(its_failures, Rate(runs.invalid, runs.completed, speedup))
+        elif runs.suspected.came_back:
+            word = "expected" if expected else "invalid"
+            outcome = "What these runs showed came back at your own settings."
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
             word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         elif doubt := _doubt(runs, bool(bug) or expected, target in ours and canary_missed):
@@ -357,34 +372,11 @@ def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
     if runs.unknown:
         harness = f" The harness failed in {runs.harness}." if runs.harness else ""
         return f"{quantity(runs.unknown, 'run')} showed too little to tell.{harness}"
-    if runs.suspected.came_back:
-        return "A violation came back at your own settings, and counts there."
     if runs.suspected.runs and not runs.suspected.repeated:
         return "A violation has yet to be repeated at your own settings."
     if should_fail:
         return "It should have failed, and did not."
     return "No promise was broken, but the planted test bug was missed too." if canary_missed else ""
-
-
-def _related(groups: list[FailureGroup], targets: Collection[str]) -> Iterator[tuple[FailureGroup, ...]]:
-    """The groups of each distinct failure, in their order."""
-    remaining = list(groups)
-    while remaining:
-        related = [remaining.pop(0)]
-        for member in related:  # it grows
-            linked = [group for group in remaining if _shows(member, group, targets) or _shows(group, member, targets)]
-            related += linked
-            remaining = [group for group in remaining if group not in linked]
-        yield tuple(group for group in groups if group in related)
-
-
-def _shows(group: FailureGroup, other: FailureGroup, targets: Collection[str]) -> bool:
-    """Whether a run of `group` had the first violation of `other`.  Without codes, the promise stands for it."""
-    first = other.failure.signature
-    return group.failure.signature.bug == first.bug and any(
-        first.code in failure.codes if failure.codes else first.promise in failure.also
-        for failure in _notable(group, targets)
-    )
 
 
 def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:

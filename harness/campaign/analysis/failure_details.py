@@ -152,7 +152,7 @@ def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[Fa
 def _details(
     campaign: Path, totals: Totals, failure: SystemFailure, speedups: Mapping[str, float], read_runs: bool
 ) -> FailureDetails:
-    groups = [group for group in failure.groups if group.target in failure.targets]  # follow-ups are of a first run
+    groups = failure.own_groups
     promises = _promises(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
     cases = [promise.smallest for promise in promises if promise.smallest]
     shown = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)  # as `failure_names`
@@ -160,7 +160,7 @@ def _details(
     best = min(shrinks.values(), key=lambda each: (not each["ok"], each.get("status") == "covered"), default={})
     shrink = shrinks[shown.group] if shown else best
     first, worst = kept(campaign, failure.first.folder), kept(campaign, failure.worst.folder)
-    name = campaign / FAILURES / groups[0].id if groups and (shown or worst == first) else None
+    name = campaign / FAILURES / failure.id if groups and (shown or worst == first) else None
     of_worst = _read(campaign, worst, read_runs, None if shown else name)
     of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.promise) if shown else _Reading()
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]

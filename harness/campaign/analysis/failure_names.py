@@ -20,7 +20,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
-from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp
+from onethrone.harness.campaign.analysis.totals import FollowUp
 from onethrone.harness.common import files
 from onethrone.harness.results.folder import FAILURES, is_campaign
 
@@ -39,7 +39,7 @@ def run_of(path: Path, all_results: Path) -> Path:
         remedy = f"`{name}` alone names that failure of the latest campaign."
         raise UsageError("this is not a campaign's folder", where=str(campaign), remedy=remedy)
     failures = results.read(campaign).verdict.failures
-    named = [failure for failure in failures if not name or name in (group.id for group in _own_groups(failure))]
+    named = [failure for failure in failures if not name or name in (group.id for group in failure.own_groups)]
     if len(named) != 1:
         raise _no_single_failure(campaign, name, failures)
     if run := _run(campaign, named[0]):
@@ -56,13 +56,8 @@ def _latest_campaign(all_results: Path, name: str) -> Path:
     return links[0] if links[0].parent == all_results else max(links, key=lambda link: link.resolve().name)
 
 
-def _own_groups(failure: SystemFailure) -> list[FailureGroup]:
-    """Two releases may share a group.  Its id and its follow-ups belong to the one that failed first."""
-    return [group for group in failure.groups if group.target in failure.targets]
-
-
 def _run(campaign: Path, failure: SystemFailure) -> Path | None:
-    groups = _own_groups(failure)
+    groups = failure.own_groups
     shrinks = [msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp) for group in groups]
     cases = [case for shrink in shrinks for case in shrink.cases]
     cases.sort(key=lambda case: (not case.is_confirmed, len(case.faults)))
@@ -79,7 +74,7 @@ def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailu
     problem = f"no failure {name}" if name else plural(len(failures), "failure")
     lines = [f"this campaign has {problem}; give one of these:"]
     for failure in failures[:LISTED_MAX]:
-        handle = next((f"{FAILURES}/{group.id}" for group in _own_groups(failure)), failure.first.folder)
+        handle = f"{FAILURES}/{failure.id}" if failure.id else failure.first.folder
         lines.append(f"  {shlex.quote(str(campaign / handle))}  {failure.name}: {failure.damage[0]}")
     if len(failures) > LISTED_MAX:
         lines.append(f"  and {len(failures) - LISTED_MAX} more, in {campaign / 'report.html'}")

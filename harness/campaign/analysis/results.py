@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, untested
+from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, previous, untested
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
@@ -44,6 +44,11 @@ class CampaignResults:
     def gaps(self) -> list[untested.Gap]:
         """What no run tested, and why."""
         return untested.gaps(self.plan, self.totals, self.outcomes, self.verdict)
+
+    @cached_property
+    def changes(self) -> previous.Changes | None:
+        """What changed since the last campaign on the same system, if there is one."""
+        return previous.changes(previous.Night(self.folder, self.plan, self.totals))
 
     @cached_property
     def reached(self) -> dict[str, Coverage]:

@@ -5,7 +5,8 @@
     scenarios   that are impossible; that no run drew; that no try reached
     runs        sizes, fault sets and timeouts that got no run
 
-A target and its faster twin count together.  What holds for every system is said once:
+A target and its faster twin count together.  The most important gap comes first, and what holds for every
+system is said once:
 
     etcd 3.4.23    the promises votes and stored: etcd does not log the data that it needs
     All systems    the faults wipe and restore: not in the plan's fault sets
@@ -16,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from onethrone.checker import catalog, scenarios
+from onethrone.checker import scenarios
 from onethrone.checker.plural import join_with_and
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
@@ -30,6 +31,10 @@ from onethrone.nemesis.faults import KINDS, default_kinds
 ALL = "All systems"
 TOO_SHORT = "the campaign is too short for such runs"
 _NO_RUN = "no run was completed"
+_UNTRIED, _NO_EFFECT, _NOT_DRAWN = "never put to the test", "never took effect", "never drawn"
+_IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_DRAWN, _NO_RUN, "scenario")
+"""Subjects and reasons, the most important first.  Other gaps are the plan's choice, or the system's nature."""
+NAMED_MAX = 3
 
 Subject = Literal["fault", "promise", "scenario", "size", "fault set", "timeouts", "everything"]
 
@@ -44,9 +49,27 @@ class Gap(NamedTuple):
     why: str
 
     @property
+    def rank(self) -> int:
+        """A sort key: the most important first."""
+        return next((n for n, each in enumerate(_IMPORTANT) if each in (self.subject, self.why)), len(_IMPORTANT))
+
+    @property
+    def is_important(self) -> bool:
+        return self.rank < len(_IMPORTANT)
+
+    @property
     def what(self) -> str:
         """Such as "the faults delay and reorder"."""
-        names = join_with_and(list(self.names))
+        return self._named(self.names)
+
+    @property
+    def brief(self) -> str:
+        """`what`, with only the first names."""
+        more = len(self.names) - NAMED_MAX
+        return self._named((*self.names[:NAMED_MAX], f"{more} more")) if more > 1 else self.what
+
+    def _named(self, shown: Sequence[str]) -> str:
+        names = join_with_and(list(shown))
         own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
         return own.get(self.subject) or f"the {self.subject}{'s' if len(self.names) > 1 else ''} {names}"
 
@@ -55,7 +78,7 @@ class Gap(NamedTuple):
 
 
 def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[Gap]:
-    """The gaps of each system in the order of the verdict, and then those that all have."""
+    """All gaps, the most important first."""
     targets = {target.name: target for target in plan.targets}
     twins: dict[str, list[SystemResult]] = {}
     for row in verdict.systems:
@@ -68,15 +91,7 @@ def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: Camp
     first = next(iter(untested.values()), [])
     common = [item for item in first if len(untested) > 1 and all(item in items for items in untested.values())]
     own = (_grouped(system, (item for item in items if item not in common)) for system, items in untested.items())
-    return [gap for of_system in (*own, _grouped(ALL, common)) for gap in of_system]
-
-
-def by_label(all_gaps: Iterable[Gap]) -> dict[str, list[Gap]]:
-    """The gaps of each system."""
-    of_system: dict[str, list[Gap]] = {}
-    for gap in all_gaps:
-        of_system.setdefault(gap.system, []).append(gap)
-    return of_system
+    return sorted((gap for each in (*own, _grouped(ALL, common)) for gap in each), key=lambda gap: gap.rank)
 
 
 _Item = tuple[Subject, str, str]
@@ -112,10 +127,8 @@ def _of_system(
     yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
     yield from (("scenario", name, why) for name, why in scenarios.unreached(covered.scenarios).items())
     yield from (("promise", name, why) for name, why in untestable.claimable.items())
-    if tested := _tested(rows, verdict):
-        for name in catalog.promises_of(catalog.election_of(tested)):
-            if name not in tested and name not in untestable.promises:
-                yield "promise", name, "never put to the test"
+    untried = dict.fromkeys(name for row in rows for name in row.counts.untried)
+    yield from (("promise", name, _UNTRIED) for name in untried if name not in _tested(rows, verdict))
 
 
 def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
@@ -136,14 +149,14 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
 
 def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
     missing = [kind for kind in KINDS if kind not in covered.faults and not KINDS[kind].is_load]
-    yield from (("fault", kind, "never took effect") for kind in missing if kind in covered.refused)
+    yield from (("fault", kind, _NO_EFFECT) for kind in missing if kind in covered.refused)
     missing = [kind for kind in missing if kind not in covered.refused]
-    yield from (("fault", kind, "never drawn") for kind in missing if kind in planned)
+    yield from (("fault", kind, _NOT_DRAWN) for kind in missing if kind in planned)
     yield from (("fault", kind, "not in the plan's fault sets") for kind in missing if kind not in planned)
 
 
 def _tested(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
-    """The promises that held or broke in some run.  Empty if none held."""
+    """The promises that held or broke in some run."""
     held = {name for row in rows for name in row.counts.checked}
     failures = [failure for failure in verdict.failures if rows[0].target in failure.targets]
-    return held and held | {damage.promise for failure in failures for damage in failure.damage}
+    return held | {damage.promise for failure in failures for damage in failure.damage}

@@ -44,6 +44,8 @@ class CampaignVerdict:
     """The result of a campaign."""
 
     valid: Valid
+    result: str
+    """The verdict and its subject, in one sentence.  The headline adds the damage."""
     summary: Summary
     doubts: tuple[str, ...]
     """Why the verdict is unknown, or would be if nothing were broken."""
@@ -94,8 +96,9 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         ),
     )
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
+    result, summary = _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected)
     summary = append_sentences(
-        _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected),
+        summary,
         f"Lost and repeated: {quantity(repeated, 'run')}." if repeated else "",
         f"It waited {format_duration(totals.no_room_s)} for room on the disk." if totals.no_room_s >= 1 else "",
     )
@@ -104,6 +107,7 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         summary = append_sentences(summary, *sentences)._replace(details=summary.details)
     return CampaignVerdict(
         valid,
+        result,
         summary,
         doubts,
         canary_missed,
@@ -193,16 +197,16 @@ def _summary(
     doubts: Sequence[str],
     errors_fail: bool,
     expected: frozenset[str],
-) -> Summary:
-    """The headline is about the worst system.  The details name the others."""
+) -> tuple[str, Summary]:
+    """The result and the summary.  The headline is about the worst system, and the details name the others."""
     held = _list([_runs_of(system, system.counts.completed) for system in systems if system.word == "valid"])
-    as_expected = _list([_runs_of(system, system.counts.invalid) for system in systems if system.word == "expected"])
+    as_expected = _list([_runs_of(system, system.rate.failed) for system in systems if system.word == "expected"])
     with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
     errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
     unchecked = _list([system.label for system in systems if system.writes_unchecked])
     failed = list(_failed(systems, failures))
     details = {
-        "failed": " ".join(failed[1:NAMED_MAX]),
+        "failed": " ".join(map("".join, failed[1:NAMED_MAX])),
         "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
         "held": held and f"No promise was broken in {held}.",
         "unchecked": unchecked and f"Lost writes were not checked for {unchecked}.",
@@ -211,7 +215,7 @@ def _summary(
         "rule": _ERRORS_FAIL if errors and errors_fail else "",
     }
     if failed:
-        headline = f"Invalid: {failed[0]}"
+        headline = f"Invalid: {failed[0][0]}"
     elif details["rule"]:
         headline = f"Invalid: {_lower(details.pop('errors'))}"
     elif doubts:
@@ -223,27 +227,29 @@ def _summary(
         headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
         if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
             headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
-    return append_sentences(extend_headline(Summary(headline, headline, ""), _costs(systems)), *details.values())
+    with_damage = headline + (failed[0][1] if failed else "")
+    head = extend_headline(Summary(with_damage, with_damage, ""), costs(systems))
+    return headline, append_sentences(head, *details.values())
 
 
-def _costs(systems: Sequence[SystemResult]) -> str:
+def costs(systems: Sequence[SystemResult]) -> str:
     """What the failovers of each primary cost, over all its runs."""
-    costs = [(system.label, cost.describe()) for system in systems if (cost := system.counts.failover_cost)]
-    return " ".join(f"{label}: {text}" if len(systems) > 1 else text for label, text in costs[:NAMED_MAX] if text)
+    texts = [(system.label, cost.describe()) for system in systems if (cost := system.counts.failover_cost)]
+    return " ".join(f"{label}: {text}" if len(systems) > 1 else text for label, text in texts[:NAMED_MAX] if text)
 
 
 def _lower(sentence: str) -> str:
     return sentence[:1].lower() + sentence[1:]
 
 
-def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
+def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[tuple[str, str]]:
     """For each system that broke a promise: how often, and how often it did its worst damage."""
     broken = [system for system in systems if system.word == "invalid" and system.counts.invalid]
     for name in dict.fromkeys(system.name for system in broken):
         rates = [system.rate for system in broken if system.name == name]
         failed = sum(rate.failed for rate in rates)
         damage = next((f" {failure.damage[0].among(failed)}" for failure in failures if failure.name == name), "")
-        yield f"{name} failed in {by_system.describe_rates(rates)}.{damage}"
+        yield f"{name} failed in {by_system.describe_rates(rates)}.", damage
 
 
 def _runs_of(system: SystemResult, count: int) -> str:

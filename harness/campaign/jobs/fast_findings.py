@@ -84,15 +84,14 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def sentence(self) -> str:
-        """Empty if there are none."""
-        if not self.runs:
+        """Empty if there are none, or if the violation came back: then it is among the failures."""
+        if not self.runs or self.came_back:
             return ""
         what = join_with_and([catalog.title_of(code) or f"{code.removeprefix(PREFIX)} broke" for code in self.codes])
-        repeats = f"{plural(self.repeated, 'repeat')} at your own settings"
-        if self.came_back:
-            result = f"It came back in {self.came_back} of {repeats}, and counts there."
-        elif self.repeated:
-            result = f"It did not come back in {repeats}, so it is no failure."
+        if self.repeated:
+            result = (
+                f"It did not come back in {plural(self.repeated, 'repeat')} at your own settings, so it is no failure."
+            )
         else:
             result = "It has yet to be repeated at your own settings."
         return f"In {plural(self.runs, 'run')} with divided timeouts, {what} (such as {self.folder}). {result}"

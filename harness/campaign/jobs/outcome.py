@@ -184,6 +184,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Runs that broke a promise, by the key of their signature."""
     checked: dict[str, RunsOfJob] = {}
     """Promise -> number of valid or invalid runs in which it was tested, and held."""
+    untried: dict[str, RunsOfJob] = {}
+    """The same for runs in which it applied, but was never put to the test."""
     longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
     failover_cost: FailoverCost | None = None
@@ -250,6 +252,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.failover_cost = other.failover_cost + self.failover_cost if other.failover_cost else self.failover_cost
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
+        add_counts(self.untried, other.untried)
         add_counts(self.known_limits, other.known_limits)
         add_counts(self.name_outages, other.name_outages)
         for key, codes in other.damage.items():
@@ -294,6 +297,7 @@ class JobOutcome(Tally):
         self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
         held = [result.name for result in verdict.results if result.status == "valid"]
         self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
+        self.untried = {result.name: 1 for result in verdict.results if result.status == "not tested"}
         self.with_change = int(bool(verdict.counts.get("changes", {}).get("decided")))
         self.without_change = int(NO_CHANGE in verdict.unknown)
         if self.valid and not verdict.failovers:

@@ -5,7 +5,8 @@ The rules:
 1.  Everything is compared system by system. Targets are the same system if their
     program and planted bug are, so a campaign of one release can be compared with one of the next. A system file
     counts by its name, wherever it is. Where a plan has
-    several such targets, their names must match too. A failure is the same if its code is.
+    several such targets, their names must match too. A failure is known by the code of its first violation.
+    It is neither new nor gone if the other campaign had that violation, too, be it after another one.
 2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
     if both are equally bad (Fisher's exact test).
 3.  A failure of the earlier campaign is *gone* only if the later one made such runs. Otherwise it was *not run*.
@@ -147,6 +148,8 @@ class _Side(msgspec.Struct):
     covered: Coverage = msgspec.field(default_factory=Coverage)
     failures: dict[str, tuple[Failure, int]] = {}
     """By code: the first run, and the number of runs."""
+    codes: Counter[str] = msgspec.field(default_factory=Counter)
+    """The number of runs with each violation, first or not."""
 
 
 class _Campaign:
@@ -194,6 +197,7 @@ class _Campaign:
                 code = group.failure.signature.code
                 first, runs = side.failures.get(code, (seen.notable[0], 0))
                 side.failures[code] = (first, runs + seen.runs)
+                side.codes.update(seen.damage | {code: seen.runs})
         return side
 
 
@@ -235,7 +239,8 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     name = (
         f"{old.name} → {new.name}" if new.name and old.name not in ("", key.system, new.name) else new.name or old.name
     )
-    failures = [_failure(key, code, old, new, failure_alpha) for code in new.failures | old.failures]
+    codes = [*new.failures, *(code for code in old.failures if code not in new.codes)]
+    failures = [_failure(key, code, old, new, failure_alpha) for code in codes]
     times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
     doubts = []
     if not new.runs:
@@ -262,8 +267,8 @@ def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> Fail
     first, failed = side.failures[code]
     change: Literal["new", "gone", "not run", "in both"] = "new" if side is new else "gone" if new.runs else "not run"
     failed_in_other, p_value = 0, failure_p_value(failed, side.runs, other.runs)
-    if code in other.failures:
-        change, failed_in_other, p_value = "in both", other.failures[code][1], 1.0
+    if code in other.codes:
+        change, failed_in_other, p_value = "in both", other.codes[code], 1.0
     return FailureChange(
         change=change,
         worse=change == "new" and not new.expected and p_value < alpha,

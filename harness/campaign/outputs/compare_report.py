@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
@@ -22,8 +21,11 @@ from onethrone.harness.campaign.outputs.compare import (
 )
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN, describe_after
 from onethrone.harness.campaign.outputs.report import page_of
+from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX, labeled, with_rows
 from onethrone.harness.common import files
+from onethrone.harness.common.terminal import colored
 from onethrone.harness.report.formatting import duration
+from onethrone.harness.results.folder import resolve
 
 FILE = "compare.json"
 _CHANGES = {"new": "New", "gone": "Gone", "not run": "Not tested again", "in both": "In both"}
@@ -65,15 +67,29 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
     return folder / "report.html"
 
 
-def table(comparison: CampaignComparison) -> str:
-    """The comparison for the terminal."""
-    lines = [f"{comparison.summary}."]
+def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = False) -> str:
+    """The comparison for the terminal: its verdict, the systems that changed, and what it could have missed."""
+    changed = [system for system in comparison.systems if system.failures or system.result == "worse"]
+    has_several = len(comparison.systems) > 1
+    changes = [f"{system.name}: {system.outcome}" if has_several else system.outcome for system in changed[:SHOWN_MAX]]
+    limits = [doubt for doubt in comparison.doubts if doubt not in comparison.summary][:1]
+    rows = labeled("Changes", _details(comparison) if verbose else changes)
+    rows += labeled("Limits", [*comparison.doubts, *comparison.notes] if verbose else limits)
+    for label, folder, side in zip(
+        ("Before", "After"), (comparison.before, comparison.after), comparison.coverage, strict=True
+    ):
+        rows.append((label, f"{resolve(Path(folder))} ({_rate(side.failed, side.runs)} failed)"))
+    return with_rows(colored(f"{comparison.summary}.", comparison.valid), [*rows, ("Report", page)])
+
+
+def _details(comparison: CampaignComparison) -> list[str]:
+    lines = []
     for system in comparison.systems:
         before, after = (_rate(side.failed, side.runs) for side in system.coverage)
-        lines += ["", f"{system.name}: {system.outcome}", f"  failed: {before} -> {after}"]
+        lines += [f"{system.name}: {system.outcome}", f"  failed: {before} -> {after}"]
         lines += map(_failure, system.failures)
         lines += map(_times, _measured(system))
-    return "\n".join([*lines, *_bullets("Limits of this comparison:", [*comparison.doubts, *comparison.notes])])
+    return lines
 
 
 def _is_later(failure: FailureChange) -> bool:
@@ -93,11 +109,6 @@ def _rates(failure: FailureChange) -> tuple[str, str]:
 def _measured(system: SystemChange) -> list[ElectionTimeChange]:
     """The times that have enough samples for a median."""
     return [t for t in system.times if t.result == "worse" or min(t.count_before, t.count_after) >= MEDIAN_MIN]
-
-
-def _bullets(title: str, lines: Iterable[str]) -> list[str]:
-    items = [f"  - {line}" for line in lines]
-    return ["", title, *items] if items else []
 
 
 def _failure(failure: FailureChange) -> str:

@@ -1,4 +1,4 @@
-"""A campaign as Markdown, to paste into an issue: its systems, each distinct failure, and what was not shown."""
+"""A campaign as Markdown, to paste into an issue: each distinct failure, its systems, and what was not shown."""
 
 from __future__ import annotations
 
@@ -22,11 +22,12 @@ def markdown(results: CampaignResults) -> str:
         "|---|---|---|---|---|",
         *(_row(system, results.elections(system)) for system in verdict.systems),
     ]
-    parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), "\n".join(table)]
+    parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), text(str(results.changes or ""))]
+    parts += [_failure(about, results.folder) for about in results.failures]
+    parts += ["### Systems" if results.failures else "", "\n".join(table)]
     parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
     parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
     parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
-    parts += [_failure(about, results.folder) for about in results.failures]
     if results.gaps:
         parts.append("### Not tested\n\n" + "\n".join(f"- {text(f'{gap.system}: {gap}')}" for gap in results.gaps))
     if verdict.doubts:
@@ -53,7 +54,8 @@ def _failure(about: FailureDetails, campaign: Path) -> str:
         f"The first run, with seed {first.seed}, after {first.at_s:.3f} s: {first.message}.",
     ]
     expected = ", as the plan expects" if failure.expected else ""
-    parts = [f"### {text(f'{failure.name} failed in {failure.rate}{expected}')}"]
+    label = f"Failure {failure.id}".strip()
+    parts = [f"### {text(f'{label}: {failure.name}, in {failure.rate}{expected}')}"]
     parts.append("\n".join(f"- {text(fact)}" for fact in facts if fact))
     if about.steps:
         commands = [f"$ {step.command}  # {step.label}" for step in about.steps]

@@ -14,6 +14,7 @@ from onethrone.checker import catalog
 from onethrone.harness.campaign.analysis.by_system import SystemResult, damage
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase
 from onethrone.harness.campaign.analysis.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
+from onethrone.harness.campaign.analysis.previous import Changes
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import FailureGroup, RepeatedRun, RunCounts, Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
@@ -33,6 +34,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "doubts": list(verdict.doubts),
         "by_system": [system_fields(results, each) | _measured(aggregate, each) for each in verdict.systems],
         "failures": [failure_fields(each) | _advice(each) for each in results.failures],
+        "changes": results.changes and _changes(results.changes),
         "not_tested": [gap._asdict() for gap in results.gaps],
         "name": plan.name,
         "campaign": str(campaign),
@@ -58,6 +60,13 @@ def summary(results: CampaignResults) -> dict[str, Any]:
             for slow in total.coverage.slowest
         ],
     }
+
+
+def _changes(changes: Changes) -> dict[str, Any]:
+    """Each failure is given by the code of its first violation."""
+    lists = {"new": changes.new, "still_there": changes.still_there, "gone": changes.gone, "not_run": changes.not_run}
+    codes = {name: [failure.first.signature.code for failure in failures] for name, failures in lists.items()}
+    return {"since": str(changes.earlier.folder), "summary": str(changes), **codes}
 
 
 def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, Any]:

@@ -1,25 +1,39 @@
-"""A campaign on a terminal: its status while it runs, and its result."""
+"""A campaign on a terminal: its status while it runs, its result in a few lines, and the details for `-v`.
+
+Invalid: pysyncobj 0.3.14 failed in 2 of 30 runs.
+  Failure g1  Lost 35 of 164 acknowledged writes.
+              Smallest case: 1 fault on 3 servers (kill).
+  Changes     Since 2026-12-30 21:00 UTC: 1 new failure (g1).
+  Tested      30 runs, 412 faults and 280 elections in 1 h
+  Not tested  the fault disk-slow (never took effect)
+  Report      results/nightly/20261231T210000Z/report.html
+  Next        pytest results/nightly/20261231T210000Z/failures/g1/small/test
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import format_duration
-from onethrone.harness.campaign.analysis import by_system
-from onethrone.harness.campaign.analysis.totals import Totals
+from onethrone.harness.campaign.analysis import by_system, untested
+from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
+from onethrone.harness.campaign.analysis.verdict import costs
 from onethrone.harness.campaign.planning.plan import CampaignPlan
-from onethrone.harness.common.columns import aligned
+from onethrone.harness.common import durations
+from onethrone.harness.common.terminal import colored
+from onethrone.harness.results.folder import resolve
 
 if TYPE_CHECKING:  # the controller reads no runs
+    from onethrone.harness.campaign.analysis.failure_details import FailureDetails
     from onethrone.harness.campaign.analysis.results import CampaignResults
 
 SHOWN_MAX = 8
 """Maximum number of systems in the status, and of failures and lost runs in the result."""
-_HEADINGS = (
-    ("", "", "", "", "longest time", "longest time", "longest"),
-    ("verdict", "system", "failed", "elections", "without a leader", "without a write", "boot"),
-)
+Row = tuple[str, str]
+"""A label, and a text."""
 
 
 def status(plan: CampaignPlan, totals: Totals) -> str:
@@ -48,39 +62,132 @@ def _activities(totals: Totals, target: str) -> Iterator[str]:
             yield f"shrinking {job.group}"
 
 
-def _table(results: CampaignResults) -> list[str]:
-    """It has no empty column."""
-    rows: list[tuple[str, ...]] = [*_HEADINGS]
+def result(results: CampaignResults, *, verbose: bool = False) -> str:
+    """The verdict, each failure or else the longest outage, what changed, what was and was not tested, what next."""
+    verdict, failures = results.verdict, results.failures
+    shown = [about for about in failures if verbose or not about.failure.expected]
+    rows = [
+        row for about in shown[:SHOWN_MAX] for row in (_in_full(about, results) if verbose else _failure(about, shown))
+    ]
+    rows += [
+        ("", f"The report has {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
+        ("Damage", "" if shown else costs(verdict.systems)),
+        ("Outage", "" if shown else _outage(results)),
+        ("Errors", "" if shown else _reported_errors(results)),
+        ("Changes", str(results.changes or "")),
+        ("Tested", _tested(results)),
+        *(_details(results) if verbose else [("Not tested", _not_tested(results))]),
+        ("Report", str(resolve(results.folder) / "report.html")),
+        ("Next", _next_command(results, shown)),
+    ]
+    return with_rows(colored(verdict.result, verdict.valid), rows)
+
+
+def with_rows(headline: str, rows: Iterable[Row]) -> str:
+    """A headline and the rows that have a text, as at the end of a run."""
+    return "\n".join([headline, *(f"  {label:<10}  {text}" for label, text in rows if text)])
+
+
+def labeled(label: str, texts: Iterable[str]) -> list[Row]:
+    """Only the first row has the label."""
+    return [("" if n else label, text) for n, text in enumerate(filter(None, texts))]
+
+
+def _failure(about: FailureDetails, shown: list[FailureDetails]) -> list[Row]:
+    """The damage of its worst run, and its smallest case.  The verdict has the rate of an only failure."""
+    failure, others = about.failure, [other.failure for other in shown if other is not about]
+    sentences = [by_system.damage(failure.worst)[0]]
+    if any(other.damage[0].code == failure.damage[0].code != failure.first.signature.code for other in others):
+        sentences.insert(0, f"{failure.beginning}.")
+    if others:
+        subject = f"{failure.name}, " if any(other.name != failure.name for other in others) else ""
+        sentences.append(f"({subject}{failure.rate})")
+    causes = []
+    if fewest := about.fewest:
+        kinds = ", ".join(dict.fromkeys(fewest.case.kinds))
+        promise = "" if fewest.case.promise == failure.damage[0].promise else f" of {fewest.case.promise}"
+        causes.append(f"Smallest case{promise}: {fewest.extent}{kinds and f' ({kinds})'}.")
+    if about.finding:
+        fix = about.finding.fixed_in
+        causes.append(f"It looks like a known bug{fix and f', fixed in {fix}'}.")
+    return labeled(f"Failure {failure.id}", map(" ".join, (sentences, causes)))
+
+
+def _in_full(about: FailureDetails, results: CampaignResults) -> list[Row]:
+    failure, commands = about.failure, (f"{step.label}: {step.command}" for step in about.steps)
+    return labeled(
+        f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
+    )
+
+
+def _outage(results: CampaignResults) -> str:
+    """The longest of any system.  Fast runs count only if there were no others: their outages are shorter."""
+    outages = [
+        (system.speedup == 1, time_s, lacking, system)
+        for system in results.verdict.systems
+        for lacking, time_s in (
+            ("a leader", system.counts.longest.leaderless_s),
+            ("a write", system.counts.longest.without_write_s),
+        )
+        if time_s
+    ]
+    if not outages:
+        return ""
+    _, time_s, lacking, system = max(outages, key=lambda outage: outage[:2])
+    subject = f" ({system.label})" if _has_several_systems(results) else ""
+    return f"at most {format_duration(time_s)} without {lacking}{subject}"
+
+
+def _reported_errors(results: CampaignResults) -> str:
+    runs, known = results.totals.overall.with_errors, ", which look like a known bug" if results.known_errors else ""
+    is_news = runs and results.verdict.valid is not False
+    return f"servers reported errors in {quantity(runs, 'run')}{known}" if is_news else ""
+
+
+def _tested(results: CampaignResults) -> str:
+    verdict, covered, runs = results.verdict, results.outcomes.coverage(), results.totals.overall.completed
+    if not runs:
+        return ""
+    numbers = {"run": runs, "fault": covered.verified(), "leadership" if covered.lease else "election": covered.epochs}
+    amounts = join_with_and([quantity(count, noun) for noun, count in numbers.items() if count])
+    others = {system.name for system in verdict.systems if system.word != "valid"}
+    held = list(dict.fromkeys(system.name for system in verdict.systems if system.name not in others))
+    passed = f"; {join_with_and(held)} passed" if held and verdict.valid is False else ""
+    return f"{amounts} in {durations.text(round(results.totals.active_s))}{passed}"
+
+
+def _not_tested(results: CampaignResults) -> str:
+    """The most important gap."""
+    gap = next((gap for gap in results.gaps if gap.is_important), None)
+    unchecked = next((system.name for system in results.verdict.systems if system.writes_unchecked), "")
+    if unchecked and (gap is None or gap.subject not in ("everything", "timeouts")):
+        system, text = unchecked, "lost writes"
+    elif gap:
+        system, text = gap.system, f"{gap.brief} ({gap.why})"
+    else:
+        return ""
+    return f"{system}: {text}" if _has_several_systems(results) and system != untested.ALL else text
+
+
+def _has_several_systems(results: CampaignResults) -> bool:
+    return len({system.name for system in results.verdict.systems}) > 1
+
+
+def _details(results: CampaignResults) -> Iterator[Row]:
     for system in results.verdict.systems:
-        longest = system.counts.longest
-        times_s = (longest.leaderless_s, longest.without_write_s, longest.boot_s)
-        times = ("" if time_s is None else format_duration(time_s) for time_s in times_s)
-        failed, elections = str(system.rate) if system.rate.runs else "no runs", results.elections(system)
-        rows.append((system.word, system.name, failed, f"{elections:,}" if elections else "", *times))
-    columns = [column for column in zip(*rows, strict=True) if any(column[len(_HEADINGS) :])]
-    return [f"  {line}" for line in aligned(list(zip(*columns, strict=True))) if line] if columns else []
+        known = results.known_errors.get(system.target)
+        heading = f"{system.label}: {system.rate} failed. {system.outcome}"
+        yield from labeled(
+            system.word.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
+        )
+    yield from labeled("Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items()))
+    yield from labeled("Lost", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:]))
+    yield from labeled("Doubts", results.verdict.doubts)
+    yield from labeled("Not tested", (f"{gap.system}: {gap}" for gap in results.gaps))
 
 
-def result(results: CampaignResults) -> str:
-    """The verdict, a line for each system, what was not tested, and each failure with its first command."""
-    verdict = results.verdict
-    lines = [verdict.sentence, "", *_table(results)]
-    if valid := [system for system in verdict.systems if system.checked]:
-        lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
-    if lost := list(results.totals.repeats.values()):
-        earlier = [f"The report has {len(lost) - SHOWN_MAX} earlier ones."] if len(lost) > SHOWN_MAX else []
-        lines += ["", *(f"{repeat}." for repeat in lost[-SHOWN_MAX:]), *earlier]
-    if reached := [f"{name}: {covered.sentence}" for name, covered in results.reached.items()]:
-        lines += ["", *reached[:SHOWN_MAX]]
-    if results.gaps:
-        lines += ["", "Not tested:", *(f"  {gap.system}: {gap}" for gap in results.gaps)]
-    if remarkable := [system for system in verdict.systems if system.counts.remarks]:
-        lines += ["", *(f"{system.label}: {system.counts.remarks}" for system in remarkable[:SHOWN_MAX])]
-    lines += [f"\n{results.names[target]}: {finding.sentence}" for target, finding in results.known_errors.items()]
-    for about in results.failures[:SHOWN_MAX]:
-        failure = about.failure
-        facts = [*about.lines(results.folder), *(f"{step.label}: {step.command}" for step in about.steps[:1])]
-        lines += ["", f"{failure.name} failed in {failure.rate}:", *(f"  {fact}" for fact in facts)]
-    if len(verdict.failures) > SHOWN_MAX:
-        lines += ["", f"The report has {len(verdict.failures) - SHOWN_MAX} more."]
-    return "\n".join([*lines, ""])
+def _next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
+    if step := next((step for about in shown for step in about.steps), None):
+        return step.command
+    longer = ["--for", "8h"] if results.totals.stop_reason == TIME_UP else []
+    return shlex.join(["onethrone", "campaign", "--resume", str(resolve(results.folder)), *longer])

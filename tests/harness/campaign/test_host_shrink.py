@@ -38,7 +38,8 @@ def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None
         state.count(job, JobOutcome(valid=1))
     outcome = JobOutcome(invalid=1)
     signature = Signature(str(catalog.promise_of(code)), code, target)
-    outcome.failed(Failure(signature, "it broke", job.seed, 1.0, list(also), f"runs/{job.id}/x"))
+    promises = [str(catalog.promise_of(other)) for other in also]
+    outcome.failed(Failure(signature, "it broke", job.seed, 1.0, promises, f"runs/{job.id}/x", codes=[code, *also]))
     state.count(job, outcome)
     return state.waiting[-1].job if state.waiting else None
 
@@ -82,15 +83,16 @@ def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], 
     ("target", "broken", "covered"),
     [
         ("etcd", ("vote-forgotten",), True),
-        ("etcd", ("vote-forgotten", "durability"), False),
+        ("etcd", ("vote-forgotten", "lost-write"), False),
         ("etcd", ("no-leader",), False),
+        ("etcd", ("double-vote",), False),
         ("zookeeper", ("vote-forgotten",), False),
     ],
 )
 def test_one_bug_is_shrunk_once_unless_it_does_worse(
     state: CampaignState, target: str, broken: tuple[str, ...], covered: bool
 ) -> None:
-    fail(state, "etcd", "epoch-decreased", "votes")
+    fail(state, "etcd", "epoch-decreased", "vote-forgotten")
     finish(state)
     job = fail(state, target, *broken)
     assert job is not None

@@ -19,6 +19,7 @@ NEED_NOTHING = {
 ASK_FOR = {
     **dict.fromkeys(("run", "heal", "hosts check"), "--hosts"),
     "campaign": "--system",
+    "compare": "BEFORE AFTER",
     "bisect": "--versions",
 }
 """All others print their usage."""

@@ -321,7 +321,7 @@ def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) 
     totals = read_totals(tmp_path)
     page, junit = ((tmp_path / name).read_text() for name in ("report.html", "junit.xml"))
     results = read_results(tmp_path)
-    for text in (page, markdown(results), terminal.result(results)):
+    for text in (page, markdown(results), terminal.result(results, verbose=True)):
         assert "two candidates acted at once for up to 2.5 s" in text
         assert "Lost writes" not in text
     assert "<system-out>In 1 run, two candidates" in junit

@@ -72,12 +72,15 @@ def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_damag
     outputs = {
         "json": summary["summary"],
         "page": texts('<span id="verdict">.*?</span>', (night / "report.html").read_text())[0],
-        "terminal": command(capsys, "check", night)[1],
         "markdown": markdown.markdown(read_results(night)).removeprefix("## "),
         "junit": next(ET.parse(night / "junit.xml").iter("failure")).attrib["message"],
         "webhook": webhook.body(night, "end")["summary"],
     }
     assert {name: text[: len(headline)] for name, text in outputs.items()} == dict.fromkeys(outputs, headline)
+    assert command(capsys, "check", night)[1].splitlines()[:2] == [
+        "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs.",
+        "  Failure g1  Committed values were lost.",
+    ]
     assert [(row["system"], row["verdict"], row["invalid"], row["runs"]) for row in summary["by_system"]] == [
         ("pysyncobj 0.3.14", "invalid", 2, 3),
         ("etcd 3.4.23", "valid", 0, 1),
@@ -111,6 +114,14 @@ def test_the_page_has_the_systems_words_and_nothing_of_what_did_not_run(night: P
         ([("epoch-decreased",), ("two-leaders",), ("epoch-decreased", "two-leaders")], [("critical", 3)]),
         ([("no-leader",), ("no-leader",), ("two-leaders",)], [("critical", 1), ("medium", 2)]),
         ([("double-vote", "lost-write"), ("leader-behind", "lost-write")], [("critical", 1), ("critical", 1)]),
+        (
+            [("lost-write",), ("double-vote", "lost-write"), ("leader-behind", "lost-write")],
+            [("critical", 2), ("critical", 1)],
+        ),
+        (
+            [*3 * [("no-leader",)], *3 * [("two-leaders",)], ("two-leaders", "no-leader")],
+            [("critical", 4), ("medium", 3)],
+        ),
     ],
 )
 def test_violations_that_come_in_the_same_runs_are_one_failure_and_others_are_not(
@@ -118,6 +129,23 @@ def test_violations_that_come_in_the_same_runs_are_one_failure_and_others_are_no
 ) -> None:
     night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", broke(*codes)) for codes in runs))
     assert [(each["severity"], each["runs"]) for each in summary_of(night)["failures"]] == failures
+
+
+@pytest.mark.parametrize(
+    ("kinds", "complete", "failures"), [(["pause"], True, 2), (["stop", "pause"], True, 1), (["pause"], False, 1)]
+)
+def test_violations_whose_smallest_cases_need_other_faults_are_two_failures(
+    tmp_path: Path, kinds: list[str], complete: bool, failures: int
+) -> None:
+    runs = [broke("epoch-decreased", "two-leaders"), broke("two-leaders")]
+    runs[0].failures[0].folder = "runs/h00001"
+    night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
+    cases = [{"promise": "epochs", "kinds": ["kill"]}, {"promise": "unique-leader", "kinds": kinds}]
+    with contextlib.closing(CampaignJournal(night)) as journal:
+        journal.write(
+            "count", id="g1-shrink", said={"ok": True, "status": "shrunk", "complete": complete, "cases": cases}
+        )
+    assert len(summary_of(night)["failures"]) == failures
 
 
 def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None:
@@ -157,14 +185,15 @@ def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
 ) -> None:
     runs = [held("etcd 3.4.23"), held("etcd 3.4.23")]
     runs[0].checked = {"unique-leader": 1, "stepping-down": 1} | ({"durability": 1} if with_client else {})
-    runs[1].checked = {"unique-leader": 1}
+    runs[1].checked, runs[1].untried = {"unique-leader": 1}, {"epochs": 1, "votes": 1, "stepping-down": 1}
     night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     report.write(night)
     page = (night / "report.html").read_text()
-    for output in (page, command(capsys, "check", night)[1], markdown.markdown(read_results(night))):
+    for output in (page, command(capsys, "check", "-v", night)[1], markdown.markdown(read_results(night))):
         assert "stepping-down (tested in 1 of 2 runs)." in output
-        assert re.search("promises epochs, votes.*never put to the test", output)
-        assert ("Lost writes were not checked for etcd 3.4.23." in output) is not with_client
+        assert re.search("promises epochs and votes.*never put to the test", output)
+    assert ("Lost writes were not checked for etcd 3.4.23." in page) is not with_client
+    assert ("Not tested  lost writes" in terminal.result(read_results(night))) is not with_client
     assert 'id="time"' not in page
 
 
@@ -227,7 +256,7 @@ def test_a_comparison_is_by_system_and_says_where_its_page_is(
     )
     code, out, _ = command(capsys, "compare", night, later)
     assert (code, out.splitlines()[0]) == (1, "Worse: 1 new failure in pysyncobj 0.3.16.")
-    page = Path(out.splitlines()[-1])
+    page = Path(out.split()[-1])
     assert page == later / "compared" / "night-1" / "report.html"
     table = page.read_text().partition("<tbody>")[2].partition("</tbody>")[0]
     assert texts('<th scope="row">.*?</th>', table) == [

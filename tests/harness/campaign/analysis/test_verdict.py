@@ -232,7 +232,10 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
         folder = (tmp_path / "latest").resolve()
         verdict = decide(load(file), read_totals(folder))
         assert (verdict.valid, VALID[verdict.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
-        assert (out.splitlines()[0], out.splitlines()[-1]) == (verdict.sentence, str(folder / "report.html"))
+        assert (out.splitlines()[0], out.splitlines()[-2].split()) == (
+            verdict.result,
+            ["Report", str(folder / "report.html")],
+        )
         assert out.startswith(f"{verdict.word.capitalize()}: ")
         messages = msgspec.json.decode((folder / "summary.json").read_bytes())
         assert (messages["valid"], messages["summary"], messages["doubts"]) == (

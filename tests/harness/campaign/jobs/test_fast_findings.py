@@ -42,7 +42,7 @@ def text(story: Story) -> str:
 
 @pytest.mark.parametrize(
     ("again", "valid", "sentence"),
-    [(OVERLAP, False, "It came back in 1 of 1 repeat"), (CLEAN, True, "It did not come back in 1 repeat")],
+    [(OVERLAP, False, "came back at your own settings"), (CLEAN, True, "It did not come back in 1 repeat")],
     ids=["comes back", "does not"],
 )
 def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
@@ -64,7 +64,7 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     summary = json.loads((state.folder / "summary.json").read_bytes())
     of_fast = next(system for system in summary["by_system"] if system["target"] == "fast")
     assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
-    assert of_fast["verdict"] == ("valid" if valid else "unknown")
+    assert of_fast["verdict"] == ("valid" if valid else "invalid")
     assert ("o promise was broken" in summary["summary"]) == valid
     assert sentence in (state.folder / "report.html").read_text()
 
@@ -122,7 +122,12 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
         judged(state, job, text(FAST_OVERLAP))
         judged(state, state.waiting.pop().job, text(OVERLAP))
         verdict = decide(plan, state.totals)
-    assert [failure.rate for failure in verdict.failures] == ["its only run and 0 of 1 fast run"]
+    assert [failure.rate for failure in verdict.failures] == ["its only run"]
     assert (verdict.valid, verdict.doubts) == (expect == "violation", ())
     report.write(folder)
-    assert "It came back in 1 of 1 repeat" in (folder / "report.html").read_text()
+    page = (folder / "report.html").read_text()
+    assert ("came back at your own settings" in page, "0 of 1" in page, "divided timeouts" in page) == (
+        True,
+        False,
+        False,
+    )

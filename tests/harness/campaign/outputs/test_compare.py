@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outputs.compare import compare, failure_p_value
-from onethrone.harness.campaign.outputs.compare_report import table
+from onethrone.harness.campaign.outputs.compare_report import result
 from onethrone.harness.campaign.planning.plan import VIOLATION, Target
 from onethrone.harness.cli.commands import main
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_failure
@@ -51,7 +51,7 @@ def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path)
         True,
         f"Nothing got worse, {chance}, but onethrone still fails, in 11 of 20 runs",
     )
-    assert "New, perhaps by chance: Committed values were lost." in table(rare)
+    assert "New, perhaps by chance: Committed values were lost." in result(rare)
     frequent = compare(before, fake_campaign(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
     assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure in onethrone")
 
@@ -66,7 +66,7 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
     other = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(system="zookeeper"),))
     comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
     assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
-    assert "Gone" not in table(comparison)
+    assert "Gone" not in result(comparison, verbose=True)
     planted = fake_campaign(
         tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"), plan=WITH_BUG
     )
@@ -77,7 +77,7 @@ def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
     comparison = compare(fake_campaign(tmp_path / "a", LOST, None), fake_campaign(tmp_path / "b", None, None))
     assert comparison.valid is True
     assert comparison.failures[0].p_value == pytest.approx(0.5)
-    assert "Gone: Committed values were lost. (1 of 2 runs -> 0 of 2 runs; p = 0.5)" in table(comparison)
+    assert "Gone: Committed values were lost. (1 of 2 runs -> 0 of 2 runs; p = 0.5)" in result(comparison, verbose=True)
     assert failure_p_value(0, 10, 10) == 1.0
     assert failure_p_value(1000, 1000, 100_000) == 0.0
 

@@ -39,12 +39,12 @@ def test_each_damage_has_its_own_rate_and_each_promise_its_smallest_case(
         "Committed values were lost in 1 of those 4."
     )
     lines = [
-        "Committed values were lost in 0 of 2 runs and 1 of 4 fast runs.",
+        "Committed values were lost in 1 of 4 fast runs.",
         "A server's term decreased in 1 of 2 runs and 3 of 4 fast runs.",
         "The smallest case of epochs: 1 fault on 3 servers (kill (leader) for 0.5 s). It failed in 3 of 3 fast runs.",
         "test_epochs.py",
     ]
-    for output in (terminal.result(morning), markdown.markdown(morning), junit.junit(morning).decode()):
+    for output in (terminal.result(morning, verbose=True), markdown.markdown(morning), junit.junit(morning).decode()):
         assert [line for line in lines if line not in html.unescape(output).replace("\\", "")] == []
     (table,) = re.findall('<table class="damage">.*?</table>', (night / "report.html").read_text(), re.DOTALL)
     row = texts("<tr>.*?</tr>", table.replace("</t", " </t"))[-1]
@@ -54,6 +54,31 @@ def test_each_damage_has_its_own_rate_and_each_promise_its_smallest_case(
         assert [rate["failed"] for rate in failure["damage_rates"][0]["rates"]] == [0, 1]
         assert [(case["promise"], case["size"]) for case in failure["cases"]] == [("durability", 4), ("epochs", 1)]
     assert [row["epochs"] for row in summary["by_system"]] == [24, 48, 12, 12]
+
+
+def test_the_terminal_has_a_few_lines_and_every_output_begins_with_the_failure(
+    night: Path, morning: results.CampaignResults, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(night.parent.parent)
+    lines = terminal.result(morning).splitlines()
+    assert lines[:3] == [
+        "Invalid: pysyncobj 0.3.14 failed in 1 of 2 runs and 3 of 4 fast runs.",
+        "  Failure g1  Committed values were lost.",
+        "              Smallest case of epochs: 1 fault on 3 servers (kill). "
+        "It looks like a known bug, fixed in 0.3.16.",
+    ]
+    assert [line[:12].strip() for line in lines[3:]] == ["Tested", "Not tested", "Report", "Next"]
+    for output in ((night / "report.html").read_text(), markdown.markdown(morning)):
+        assert output.index("Failure g1") < output.index("No promise was broken.") < output.index("Not tested")
+
+
+def test_the_terminal_names_the_most_important_gap_and_no_promise_that_cannot_apply(tmp_path: Path) -> None:
+    target, run = run_of_twin("etcd")
+    night = counted_campaign(tmp_path / "n", TWINS[3:], (target, run))
+    lines = terminal.result(results.read(night)).splitlines()
+    assert lines[1] == "  Outage      at most 3.40 s without a write"
+    assert lines[3] == "  Not tested  the promises epochs and stepping-down (never put to the test)"
+    assert [gap.names for gap in results.read(night).gaps if gap.subject == "promise"] == [tuple(run.untried)]
 
 
 def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
@@ -87,8 +112,13 @@ def test_every_output_says_what_was_not_tested_and_why(night: Path, morning: res
     untried = {(gap.system, name) for gap in morning.gaps if gap.why == "never put to the test" for name in gap.names}
     assert {("etcd 3.4.23", "epochs"), ("All systems", "stepping-down")} <= untried
     assert not {("pysyncobj 0.3.14", "epochs"), ("All systems", "epochs")} & untried  # it broke
-    (page,) = texts('<dl class="untested".*?</dl>', (night / "report.html").read_text())
-    for output in (page, terminal.result(morning), markdown.markdown(morning), junit.junit(morning).decode()):
+    (page,) = texts('<section id="untested".*?</section>', (night / "report.html").read_text())
+    for output in (
+        page,
+        terminal.result(morning, verbose=True),
+        markdown.markdown(morning),
+        junit.junit(morning).decode(),
+    ):
         plain = html.unescape(output).replace("\\", "")
         assert [gap for gap in morning.gaps if gap.what[1:] not in plain or gap.why not in plain] == []
     assert len(webhook.body(night, "end")["not_tested"]) == len(lines)

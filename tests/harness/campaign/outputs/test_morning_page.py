@@ -129,7 +129,7 @@ def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
     assert reported_errors == []
 
 
-def test_the_systems_come_first_and_real_failures_stand_before_planted_ones(page: Page) -> None:
+def test_real_failures_stand_before_planted_ones(page: Page) -> None:
     expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 2 runs. Two leaders shared an epoch.")
     expect(page).to_have_title("invalid · night · Onethrone")
     expect(page.locator("#systems tbody th")).to_have_text(
@@ -153,15 +153,13 @@ def test_the_worst_failure_has_its_story_its_run_and_a_command(page: Page) -> No
     expect(page).to_have_title("the run's report")
 
 
-def test_the_first_screen_says_what_failed_how_often_with_how_few_faults_and_what_was_not_tested(
-    chromium: Browser, tmp_path: Path
-) -> None:
+def test_the_first_screen_says_what_failed_how_often_with_how_few_faults(chromium: Browser, tmp_path: Path) -> None:
     report.write(night := night_with_twins(tmp_path / "night"))
     with chromium.new_context(viewport={"width": 1280, "height": 800}) as context:
         opened = context.new_page()
         opened.goto((night / "report.html").as_uri())
         expect(opened.locator("#systems tbody tr")).to_have_count(4)
-        for part in ("#systems", "#untested", "#f1 .fewest", "#f1 .damage"):
+        for part in ("#f1 .fewest", "#f1 .damage", "#f1 .todo > div:first-child"):
             expect(opened.locator(part)).to_be_in_viewport(ratio=1)
 
 
@@ -195,7 +193,7 @@ def test_each_system_has_its_runs_over_a_labeled_time_axis(page: Page) -> None:
 
 
 def test_the_keyboard_leads_through_the_page(page: Page) -> None:
-    page.keyboard.press("Tab")
+    page.locator("#systems a").first.focus()
     page.keyboard.press("Enter")
     assert page.evaluate("location.hash") == "#f1"
     summary = page.locator("#coverage summary").last

@@ -127,5 +127,9 @@ def test_the_morning_adds_up_twins_and_says_why_a_scenario_was_not_reached(tmp_p
         (2, 4)
     ] * 2
     assert morning.reached["etcd"].scenarios["stale-voter"] == Reach(6, 4)
-    for text in (terminal.result(morning), markdown.markdown(morning), (folder / "report.html").read_text()):
+    for text in (
+        terminal.result(morning, verbose=True),
+        markdown.markdown(morning),
+        (folder / "report.html").read_text(),
+    ):
         assert all(part in text for part in ("stale-voter", "8 snapshots", "Load"))

@@ -1,0 +1,77 @@
+"""What changed since the last night on a system, and which campaigns `compare` takes by default."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.outputs import markdown, report, terminal
+from onethrone.harness.campaign.outputs.compare import compare
+from tests.support.campaign_folders import TWINS, counted_campaign, run_of_twin
+from tests.support.outputs import command
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def night(day: int, *runs: str, target: str = "etcd") -> Path:
+    """Each run is given by the codes of its violations."""
+    outcomes = (run_of_twin(target, *codes.split()) for codes in runs)
+    targets = tuple(each for each in TWINS if each.name == target)
+    return counted_campaign(Path(f"results/{target}/202612{day:02}T210000Z"), targets, *outcomes)
+
+
+def change(folder: Path) -> str:
+    return str(results.read(folder).changes or "").partition("UTC: ")[2]
+
+
+def test_one_line_of_every_output_says_what_is_new_gone_or_still_there() -> None:
+    earlier = night(1, "no-leader", "epoch-decreased two-leaders")
+    later = night(2, "two-leaders", "lost-write", "")
+    report.write(later)
+    morning, line = results.read(later), "1 new failure (g2), 1 still there (g1), 1 gone (no-leader)."
+    for output in (terminal.result(morning), markdown.markdown(morning), (later / "report.html").read_text()):
+        assert output.replace("\\", "").count(line) == 1
+    assert json.loads((later / "summary.json").read_bytes())["changes"]["gone"] == ["no-leader"]
+    assert not (earlier / ".report").exists()
+    assert change(earlier) == ""
+
+
+@pytest.mark.parametrize(("codes", "is_new"), [("two-leaders", False), ("double-vote no-leader", True)])
+def test_a_known_symptom_is_not_new_and_hides_no_new_cause(codes: str, is_new: bool) -> None:
+    earlier, later = night(1, "no-leader", "epoch-decreased two-leaders"), night(2, codes)
+    assert change(later).startswith("1 new failure") is is_new
+    assert any(failure.change == "new" for failure in compare(earlier, later).failures) is is_new
+
+
+def test_a_failure_is_not_gone_if_only_other_timeouts_were_tested() -> None:
+    night(1, "no-leader")
+    assert change(night(2, "", target="etcd-fast")) == "no new failure, 1 not tested again."
+
+
+def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passed_over() -> None:
+    night(1, "no-leader")
+    with (night(2, "") / journal.FILE).open("a") as file:
+        file.write('{"at": "noon"}\n{}\n')
+    (night(3, "") / "campaign.toml").write_bytes(b"\xff[")
+    running = night(4, "") / journal.FILE
+    running.write_text("".join(running.read_text().splitlines(keepends=True)[:-1]))
+    night(5)
+    night(6, "", target="pysyncobj")
+    assert change(night(7, "")) == "no new failure, 1 gone (no-leader)."
+
+
+def test_compare_takes_the_last_two_of_a_system_or_one_and_its_predecessor(capsys: pytest.CaptureFixture[str]) -> None:
+    first, second, other, last = night(1, ""), night(2, ""), night(3, "", target="pysyncobj"), night(4, "lost-write")
+    for arguments, code, pair in (((), 1, (second, last)), ((second,), 0, (first, second))):
+        result, out, _ = command(capsys, "compare", *arguments)
+        rows = dict(line.split()[:2] for line in out.splitlines())
+        assert (result, Path(rows["Before"]), Path(rows["After"]), len(rows) <= 5) == (code, *pair, True)
+    result, _, err = command(capsys, "compare", other)
+    assert (result, "no earlier campaign of the same system" in err) == (254, True)
