@@ -77,7 +77,7 @@ def lease_view(
     longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
     limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
     story = story_from(takeover_story(timeline, slowest[0]), record) if slowest else NO_STORY
-    worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
+    spans = [span for _, overlap in numbered for span in overlap.spans]
     gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
     return LeaseView(
         timeline.lease,
@@ -85,7 +85,7 @@ def lease_view(
         _table(timeline, rows),
         limit_rows,
         len(limits),
-        span_of(worst) if worst else None,
+        max(spans, key=lambda span: span[1] - span[0], default=None),
         limit_rows[0].story if limit_rows else story,
         _data(timeline, gaps, numbered),
     )

@@ -85,7 +85,9 @@ export const drawSpans = (top) => {
     const text = v.isLimit ? 'limit: overlap' : `✕ ${v.condition || v.promise}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
-    drawLabel([`${text} for ${duration(v.b - v.a)}`, text, v.isLimit ? 'limit' : '✕'], x0 + 6, y1, room, color, true);
+    // With a lease, the row of who acts has the lengths: an overlap's bar also spans its silences.
+    const length = run.lease ? '' : ` for ${duration(v.b - v.a)}`;
+    drawLabel([text + length, text, v.isLimit ? 'limit' : '✕'], x0 + 6, y1, room, color, true);
   }
 };
 

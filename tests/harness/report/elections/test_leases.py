@@ -360,7 +360,9 @@ def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path)
 def test_the_lanes_have_the_figures_of_the_headline(open_report: Open, tmp_path: Path) -> None:
     page = open_report(begins_again().write(tmp_path), check(tmp_path))
     page.wait_for_function("() => performance.getEntriesByName('ready').length")
-    assert {"7.00 s", "9.80 s"} <= {label[-6:] for label in drawn_labels(page, "0")}
+    labels = drawn_labels(page, "0")
+    assert {"7.00 s", "9.80 s"} <= {label[-6:] for label in labels}
+    assert "50.80 s" not in " ".join([*labels, page.locator(".figures").first.inner_text()]), "with the silences"
 
 
 @pytest.mark.browser
