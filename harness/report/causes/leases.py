@@ -209,7 +209,7 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     waits = [_while_waiting(timeline, disruptions, host, since) for host in violation.servers]
     earlier = [one for own in waits if all(waits) for one in own[:1]]
     is_down = any(state.role == "down" for state in timeline.between(old.host, last.until - SLACK_NS, until))
-    if not is_down:
+    if not (is_down or any(fault.effect in ("paused", "cut") for fault in faults)):
         opening = f"{_after(timeline, faults, old.host)} stopped acting but kept running, and "
     else:
         opening = f"after {old.host} exited, " if blame.exit and not faults else _after(timeline, faults)
@@ -398,14 +398,15 @@ def _fault_line(fault: InjectedFault, host: str, detail: str = "") -> StoryLine:
     return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id)
 
 
-def _fault_lines(timeline: Timeline, disruptions: Iterable[Disruption]) -> list[StoryLine]:
+def _fault_lines(timeline: Timeline, disruptions: Sequence[Disruption]) -> list[StoryLine]:
     """A line for the start of each fault."""
-    lines: dict[str, StoryLine] = {}
-    for host, effect, fault, _, _ in disruptions:
-        who = "it" if subjects(fault) == [host] else "they" if host in subjects(fault) else host
+    lines = []
+    for host, effect, fault, _, _ in {one.fault.id: one for one in disruptions}.values():
+        hosts = sorted({one.host for one in disruptions if one.fault is fault})
+        who = ("it" if len(hosts) == 1 else "they") if subjects(fault) == hosts else join_names(hosts)
         details = {"cut": f", so {who} cannot reach the store", "store": ", so the store is unavailable"}
-        lines.setdefault(fault.id, _fault_line(fault, host, details.get(effect, "") if timeline.voters else ""))
-    return list(lines.values())
+        lines.append(_fault_line(fault, host, details.get(effect, "") if timeline.voters else ""))
+    return lines
 
 
 def _end_line(disruption: Disruption, before: int) -> StoryLine | None:

@@ -225,6 +225,7 @@ def stale_for_good() -> Script:
         (scripts.no_takeover(), "After n2 was killed, nobody acted", ["f1"]),
         (scripts.no_takeover().cut("n3", 5, 17), "After n2 was killed, nobody acted", ["f1"]),
         (Script().acts("n2", 3, 20).cut("n2", 20, 90).pause("n1", 5, 12), "n2 was cut off", ["f1", "f2"]),
+        (Script().acts("n2", 3, 20).pause("n2", 20, 90), "After n2 was paused, nobody acted", ["f1"]),
         (scripts.without_store(), "After n2 was cut off from the other candidates", ["f1"]),
         (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "began to act at almost the same time", []),
         (
