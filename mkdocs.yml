@@ -43,6 +43,7 @@ nav:
   - questions.md
   - Tutorials: [compose.md, writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
   - How-to guides:
+      - install.md
       - running.md
       - hosts.md
       - ci.md

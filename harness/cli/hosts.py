@@ -16,8 +16,8 @@ from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.heal import hosts_from_options
 from onethrone.harness.cli.images import images
-from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG, TRUST
-from onethrone.harness.common import exit_codes
+from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG, TRUST, VERBOSE
+from onethrone.harness.common import exit_codes, progress
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
@@ -50,6 +50,7 @@ def hosts() -> None:
 @SSH
 @TRUST
 @JSON
+@VERBOSE
 def check(
     hosts_option: str | None,
     ssh_config: Path | None,
@@ -95,7 +96,7 @@ def check(
         hosts = [asdict(report) | {"usable": report.usable} for report in reports]
         click.echo(json.dumps({"hosts": hosts, "between": asdict(reach)}, default=str))
     else:
-        click.echo(render(reports))
+        click.echo(render(reports, verbose=progress.current().verbose))
         click.echo(reach.render())
     usable = all(report.usable for report in reports) and not reach.problems
     return exit_codes.VALID if usable else exit_codes.WRONG_INPUT

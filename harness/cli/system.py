@@ -27,7 +27,7 @@ from onethrone.harness.cli.options import (
     flags,
     with_system,
 )
-from onethrone.harness.common import exit_codes
+from onethrone.harness.common import exit_codes, progress
 from onethrone.harness.plan import candidate_options, checks, system_option
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, host_names, system_of
@@ -159,9 +159,9 @@ def check(
       onethrone system check --store etcd --candidate ./app --hosts lab:4
 
     With --hosts, a short run kills the leader, cuts off the next one, and asks the third to step down.  If members can
-    change, it replaces a follower.  You see what was understood of each server, which patterns and commands work, how
-    long a failover takes, and which promises can be judged.  Write SYSTEM as you would for `run --system`.  Of
-    candidates for a lease, it only kills the one that acts.
+    change, it replaces a follower.  You see how long a failover takes.  With -v, or if there is a problem, you also see
+    what was understood of each server, which patterns and commands work, and which promises can be judged.  Write
+    SYSTEM as you would for `run --system`.  Of candidates for a lease, it only kills the one that acts.
 
     Exits with 2 if it finds a problem, and with 1 if the run breaks a promise.
     """
@@ -232,27 +232,27 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
 
 
 def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as_json: bool, quiet: bool) -> int:
-    from onethrone.harness.common.progress import Progress
     from onethrone.harness.experiments.system_check import check as system_check
 
-    result, outcome = system_check.on_hosts(plan, results, Progress(quiet=quiet))
+    result, outcome = system_check.on_hosts(plan, results, progress.Progress(quiet=quiet))
     folder = shlex.quote(str(folders.resolve(outcome.folder.path)))
     next_steps = [f"Next: onethrone run {'' if described.startswith('--') else '--system '}{described} {on_hosts}"]
     if result.problems:
         again = f"To try other patterns on the same logs: onethrone system check {described} --log {folder}"
         next_steps = [] if system_of(plan).profile().lease else [again]
-    exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps])
+    is_brief = result.exit_code == exit_codes.VALID and not progress.current().verbose
+    exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps], is_brief)
     if outcome.repair:
         click.echo(outcome.repair, err=as_json)
     return exit_code
 
 
-def _print(result: SystemCheck, as_json: bool, next_steps: Sequence[str]) -> int:
+def _print(result: SystemCheck, as_json: bool, next_steps: Sequence[str], is_brief: bool = False) -> int:
     if as_json:
         click.echo(json.dumps(msgspec.to_builtins(result)))
     else:
         summary = f"Found {plural(result.problems, 'problem')}." if result.problems else "Found no problem."
-        click.echo("\n".join([*result.lines(), summary, *next_steps]))
+        click.echo("\n".join([*(result.brief_lines() if is_brief else result.lines()), summary, *next_steps]))
     return result.exit_code
 
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import HostError, Text, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privileges
@@ -165,8 +165,9 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
         if not reason:
             add("fine", f"{capability} works")
         elif backend and kinds:
-            cause = BACKENDS[backend.builds_on] if report.capabilities.get(backend.builds_on) else backend
-            add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", _remedy(cause, reason))
+            while report.capabilities.get(backend.builds_on):
+                backend = BACKENDS[backend.builds_on]
+            add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", _remedy(backend, reason))
         else:
             add("fine", f"no {capability} ({reason}), which no fault needs")
     clock_problem = clock_permission.obstacle(facts)
@@ -222,19 +223,16 @@ def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None
 # --- output -----------------------------------------------------------------------------------------------------------
 
 
-def render(reports: Sequence[HostReport]) -> str:
-    """The reports as text: what is not fine, with the remedy, and what is in one line."""
-    lines = []
+def render(reports: Sequence[HostReport], *, verbose: bool = False) -> str:
+    """What is not fine, with the remedy; if `verbose`, also what is.  Usable hosts that are alike share their lines."""
+    alike: dict[tuple[str, ...], list[str]] = {}
     for report in reports:
         lacking = sum(finding.level == "lacking" for finding in report.findings)
         state = "unusable" if not report.usable else f"usable, lacks {lacking}" if lacking else "fine"
-        lines.append(f"{report.host}: {state}")
-        fine = [finding.what for finding in report.findings if finding.level == "fine"]
-        if fine:
-            lines.append(f"  fine      {'; '.join(fine)}")
+        lines = [state]
         for finding in report.findings:
-            if finding.level != "fine":
+            if verbose or finding.level != "fine":
                 lines.append(f"  {finding.level:<9} {finding.what}")
-                if finding.remedy:
-                    lines.append(f"            {finding.remedy}")
-    return "\n".join(lines)
+                lines += [f"            {finding.remedy}"] if finding.remedy else []
+        alike.setdefault(("" if report.usable else report.host, *lines), []).append(report.host)
+    return "\n".join(f"{join_with_and(hosts)}: " + "\n".join(key[1:]) for key, hosts in alike.items())

@@ -100,7 +100,7 @@ class Reachability:
             if len(self.addresses) < 2:
                 unique = f"{where} is the only usable host" if where else "no host is usable"
                 return f"between the hosts: not checked\n  {unique}"
-            return f"between the hosts: fine\n  fine      these reach each other: {where}"
+            return f"between the hosts: fine ({where})"
         lines = [f"  unusable  {sentence}" for sentence in self.shown()]
         return "\n".join(
             ["between the hosts: unusable", *lines, *(f"            {remedy}" for remedy in self.remedies)]

@@ -382,6 +382,8 @@ class _Run:
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
                 if fixed_schedule is None:
                     self.about_draw = run_schedule.describe_draw(plan, system, ensemble, capabilities)
+                    for line in run_schedule.lost_on_hosts(plan, system, ensemble, capabilities):
+                        progress.announce(f"these hosts rule out {line}")
                 faults, capabilities = schedule, _needed_capabilities(capabilities, plan, system, schedule)
                 if left_out:
                     progress.announce(f"left out of the schedule, to stay within its limits: {left_out}")

@@ -27,7 +27,6 @@ DEADLINE_S = 10.0
 """Maximum seconds that one command may take."""
 TABLE = "onethrone_probe"
 TOOLS = ("nft", "tc", "ip", "timeout", "sha256sum", "java")
-"""How far the test moves a clock."""
 
 FIRST_NAMESPACES = {"cgroup": 0xEFFFFFFB, "pid": 0xEFFFFFFC, "user": 0xEFFFFFFD, "uts": 0xEFFFFFFE, "ipc": 0xEFFFFFFF}
 """The numbers that each kernel gives to the namespaces of the machine itself (`linux/proc_ns.h`)."""
@@ -36,30 +35,30 @@ NOBODY = 65534
 TIME_SERVICES = ("chronyd", "ntpd", "openntpd", "systemd-timesyncd", "ptp4l", "phc2sys", "VBoxService")
 """Programs that set the clock."""
 
-# Everything that faults ask of nftables: sets of addresses, a random share, a limit of bytes.  192.0.2.0/24 is reserved
-# for documentation, so no packet ever comes from there.
+# What every fault of the network asks of nftables.  192.0.2.0/24 is reserved for documentation, so no packet ever
+# comes from there.
 RULES = """
 add table inet {0}
-add set inet {0} peers {{ type ipv4_addr; elements = {{ 192.0.2.1, 192.0.2.2 }}; }}
+add counter inet {0} dropped
 add chain inet {0} input {{ type filter hook input priority -10; policy accept; }}
-add rule inet {0} input ip saddr @peers counter drop
-add rule inet {0} input ip saddr 192.0.2.3 numgen random mod 1000 < 500 drop
-add rule inet {0} input ip saddr 192.0.2.4 limit rate over 1000 bytes/second burst 1000 bytes drop
+add rule inet {0} input ip saddr {{ 192.0.2.1, 192.0.2.2 }} counter name dropped drop
 """.format(TABLE)
 
-DUP_RULES = """
-add table ip {0}
-add chain ip {0} output {{ type filter hook output priority -10; policy accept; }}
-add rule ip {0} output ip daddr 192.0.2.1 dup to 192.0.2.1
-delete table ip {0}
-""".format(TABLE)
+FEATURES = {
+    "numgen": ("inet", "output", "numgen random mod 1000 < 500 drop"),
+    "limit": ("inet", "output", "limit rate over 1000 bytes/second burst 1000 bytes drop"),
+    "reject": ("inet", "output", "meta l4proto tcp reject with tcp reset"),
+    "dup": ("ip", "output", "dup to 192.0.2.1"),
+    "fwd": ("netdev", 'egress device "lo"', 'meta mark set 1 fwd to "lo"'),
+}
+"""The parts of nftables that a kernel can be built without: the family, the hook and a rule that uses each."""
 
-LINE_RULES = """
-add table netdev {0}
-add chain netdev {0} egress {{ type filter hook egress device "lo" priority -10; policy accept; }}
-add rule netdev {0} egress ip daddr 192.0.2.1 meta mark set 1 fwd to "lo"
-delete table netdev {0}
-""".format(TABLE)
+FEATURE_RULES = """
+add table {1} {0}
+add chain {1} {0} trial {{ type filter hook {2} priority -10; policy accept; }}
+add rule {1} {0} trial ip daddr 192.0.2.1 {3}
+delete table {1} {0}
+"""
 
 DEVICE = "onethrone_probe"
 ON_DEVICE = (
@@ -95,10 +94,13 @@ def probe() -> Generator[float, None, dict[str, str]]:
     results: dict[str, str] = {}
     for capability, test in (
         ("nft", nft),
-        ("dup", lambda: results["nft"] or accepts(DUP_RULES)),
-        ("delay-line", lambda: results["nft"] or frames() or accepts(LINE_RULES)),
-        ("netem", lambda: queueing("netem", "delay 1ms")),
-        ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
+        ("numgen", lambda: results["nft"] or feature("numgen")),
+        ("limit", lambda: results["nft"] or feature("limit")),
+        ("reject", lambda: results["nft"] or feature("reject")),
+        ("dup", lambda: results["numgen"] or feature("dup")),
+        ("delay-line", lambda: results["nft"] or frames() or feature("fwd")),
+        ("netem", lambda: results["nft"] or queueing("netem", "delay 1ms")),
+        ("tbf", lambda: results["nft"] or queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
         ("vdso", vdso),
         ("seccomp", seccomp),
@@ -126,19 +128,17 @@ def nft() -> str:
         if result.returncode != 0:
             return _reason(result)
         # Not in the same script: nft 1.0.6 dies of SIGSEGV when it lists a set that the script itself has added.
-        listing = _run(["nft", "list", "table", "inet", TABLE]).stdout
-        for expected in ("192.0.2.1", "numgen random", "limit rate over"):
-            if expected not in listing:
-                return "nft accepted a rule with %r and does not list it" % expected
+        if "192.0.2.1" not in _run(["nft", "list", "table", "inet", TABLE]).stdout:
+            return "nft accepted a rule and does not list it"
     finally:
         _run(["nft", "delete", "table", "inet", TABLE])
     return "its table could not be deleted again" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
 
 
-def accepts(rules: str) -> str:
-    """Whether nftables takes these rules.  The script is one transaction, which leaves nothing."""
-    result = _run(["nft", "-f", "-"], stdin=rules)
-    return _reason(result) if result.returncode != 0 else ""
+def feature(name: str) -> str:
+    """Whether nftables has one of `FEATURES`.  The script is one transaction, which leaves nothing."""
+    result = _run(["nft", "-f", "-"], stdin=FEATURE_RULES.format(TABLE, *FEATURES[name]))
+    return "nftables lacks %s: %s" % (name, _reason(result).split("Error: ")[-1]) if result.returncode != 0 else ""
 
 
 def queueing(kind: str, parameters: str) -> str:

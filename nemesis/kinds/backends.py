@@ -53,12 +53,23 @@ class Backend(NamedTuple):
         return self.at_start or bool(self.prepare)
 
 
-def _network(name: str, remedy: str, *, builds_on: str = "", common: bool = True) -> Backend:
+def _network(name: str, remedy: str, *, builds_on: str = "nft", common: bool = True) -> Backend:
     return Backend(name, remedy=remedy, privilege="NET_ADMIN", builds_on=builds_on, common=common, network=True)
 
 
-NFT = _network("nft", "Install nftables on the host (Debian: apt-get install nftables), and see that root may use it.")
-DUP = _network("dup", "The host's kernel needs the module nft_dup_ipv4 (modprobe nft_dup_ipv4).", builds_on="nft")
+def _module(name: str, module: str, builds_on: str = "nft") -> Backend:
+    return _network(name, f"The host's kernel needs the module {module} (modprobe {module}).", builds_on=builds_on)
+
+
+NFT = _network(
+    "nft",
+    "Install nftables on the host (Debian: apt-get install nftables), and see that root may use it.",
+    builds_on="",
+)
+NUMGEN = _module("numgen", "nft_numgen")
+LIMIT = _module("limit", "nft_limit")
+REJECT = _module("reject", "nft_reject_inet")
+DUP = _module("dup", "nft_dup_ipv4", builds_on="numgen")
 TBF = _network("tbf", "The host's kernel needs the module sch_tbf (modprobe sch_tbf), and the host iproute2.")
 NETEM = _network(
     "netem",
@@ -67,9 +78,8 @@ NETEM = _network(
 )
 DELAY_LINE = _network(
     "delay-line",
-    "The host needs Linux 5.16 and nftables 1.0.1 or later; in a container also NET_RAW.",
-    builds_on="nft",
-)
+    "The host needs Linux 5.16 with nft_fwd_netdev, and nftables 1.0.1 or later.",
+)._replace(privilege="NET_RAW")
 FRAMES = Backend("frames", privilege="NET_RAW", builds_on="tbf", common=True, network=True)
 
 RESOLVER = Backend(

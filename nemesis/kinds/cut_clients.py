@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from onethrone.nemesis.kinds.backends import NFT
+from onethrone.nemesis.kinds.backends import REJECT
 from onethrone.nemesis.kinds.interface import PORT, Effects, Fault, FaultTemplate, OnServers, Params, Request
 
 
@@ -15,7 +15,7 @@ class CutClients(OnServers):
     name = "cut-clients"
     noun = "client cut-off"
     doc = "The server is cut off from its clients, but not from its peers. A store's clients are the candidates."
-    backends = (NFT,)
+    backends = (REJECT,)
     params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
     effect = "-"
     hides_server = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from onethrone.nemesis.kinds.backends import NUMGEN
 from onethrone.nemesis.kinds.interface import PERCENT, Draw, FaultTemplate, OnLinks, Params
 
 
@@ -13,6 +14,7 @@ class PacketLoss(OnLinks):
     noun = "packet loss"
     link_state = "losing packets"
     doc = "Packets are dropped at random."
+    backends = (NUMGEN,)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 7

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from onethrone.nemesis.kinds.backends import LIMIT
 from onethrone.nemesis.kinds.interface import (
     BURST_BYTES,
     BYTES_PER_S,
@@ -21,6 +22,7 @@ class Rate(OnLinks):
     noun = "bandwidth limit"
     link_state = "limited in bandwidth"
     doc = "Packets beyond a rate are dropped."
+    backends = (LIMIT,)
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 8

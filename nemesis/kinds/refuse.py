@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from onethrone.nemesis.kinds.backends import REJECT
 from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnLinks, Params
 
 
@@ -11,6 +12,7 @@ class Refuse(OnLinks):
     name = "refuse"
     noun = "refusal of connections"
     doc = "Connections between servers are reset, so they fail at once instead of timing out."
+    backends = (REJECT,)
     effect = "drops"
     link_state = "refusing connections"
     healed_state = "restored"

@@ -155,6 +155,9 @@ def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
 def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
     assert {name for name, backend in BACKENDS.items() if not backend.test} == {
         "nft",
+        "numgen",
+        "limit",
+        "reject",
         "tbf",
         "frames",
         "netem",

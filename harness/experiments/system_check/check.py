@@ -58,8 +58,15 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
     def problems(self) -> int:
         return sum(finding.level == "problem" for finding in self.findings)
 
+    def brief_lines(self) -> Iterator[str]:
+        """What is worth reading at once if nothing is wrong: the times that were measured."""
+        yield from format_findings(finding for finding in self.findings if finding.topic == "Times")
+        levels = [finding.level for finding in self.findings]
+        passed, notes = plural(levels.count("ok"), "check"), plural(levels.count("note"), "note")
+        yield f"{passed} passed, with {notes}. Add -v to see them all."
+
     def lines(self) -> Iterator[str]:
-        """The result for the terminal."""
+        """The whole result, for the terminal."""
         shown_max = SHOWN_OF_ONE if len(self.servers) == 1 else SHOWN_OF_SEVERAL
         for host, server in self.servers.items():
             names = [name for name in server.names if name != host]

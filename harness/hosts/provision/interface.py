@@ -71,7 +71,7 @@ class HostSpec:
 
 @dataclass(frozen=True)
 class PowerCommand:
-    """The command that freezes whole hosts and cuts their power (`docs/hosts.md`, "Faults of whole hosts").
+    """The command that freezes whole hosts and cuts their power (`docs/faults.md`, "Faults of whole hosts").
 
     Attributes:
         command: Its argv.  A verb (freeze, thaw, power-off, power-on or status) and a host's name are appended.

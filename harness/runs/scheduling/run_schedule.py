@@ -293,6 +293,13 @@ def impossible_usual_kinds(plan: Plan, system: System, capabilities: Capabilitie
     return {kind: impossible[kind] for kind in usual_kinds(system) if kind in impossible}
 
 
+def lost_on_hosts(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> list[str]:
+    """The usual kinds that these hosts cannot do although others could, in one line for each reason."""
+    anywhere = impossible_usual_kinds(plan, system, perfect_capabilities(ensemble.nodes, system))
+    here = impossible_usual_kinds(plan, system, _of_servers(capabilities, ensemble))
+    return Untestable({kind: why for kind, why in here.items() if kind not in anywhere}).reasons
+
+
 def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
     """What a run of this plan cannot test, even on hosts that lack nothing.  Nothing, if that is not known yet."""
     if system.profile().provisional:

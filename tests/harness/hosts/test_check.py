@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.hosts.check import HostReport, check_hosts, render
+from onethrone.harness.hosts.check import HostFinding, HostReport, check_hosts, render
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.faults import KINDS
@@ -89,6 +89,7 @@ def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: 
     assert report.capabilities["nft"] != ""
     lacking = whats(report, "lacking")
     assert "partition" in lacking
+    assert KINDS["slow"].why_not(report.capabilities), "a rule of nftables puts packets into its queue"
     assert all(finding.remedy for finding in report.findings if finding.level != "fine")
 
 
@@ -109,6 +110,38 @@ def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_re
     for capability in ("nft", "tbf", "frames"):
         assert first.capabilities[capability] == ""
         assert "--cap-add NET_ADMIN" in remedy(second, capability), capability
+
+
+NFT_WITHOUT = """\
+cp /usr/sbin/nft /run/nft
+cat > /run/wrapper <<'END'
+#!/bin/bash
+[[ $1 = -[if] ]] && exec /run/nft "$@" < <(sed -u 's/ {feature} / no_such_feature /g')
+exec /run/nft "$@"
+END
+chmod +x /run/wrapper
+mount --bind /run/wrapper /usr/sbin/nft
+"""
+
+
+def test_a_kernel_without_one_feature_of_nftables_loses_only_the_faults_that_need_it() -> None:
+    needing = {
+        "numgen": {"loss", "duplicate"},
+        "limit": {"rate"},
+        "reject": {"refuse", "cut-clients"},
+        "dup": {"duplicate"},
+    }
+    with Lab.up(len(needing) + 1) as lab:
+        for name, feature in zip(lab.hosts, needing, strict=False):
+            with Remote(name, lab.ssh_config) as remote:
+                remote.run(NFT_WITHOUT.format(feature=feature))
+        *spoiled, whole = check_hosts(list(lab.hosts), lab.ssh_config)
+    possible = [kind for kind in KINDS.values() if not kind.why_not(whole.capabilities)]
+    for report, (feature, kinds) in zip(spoiled, needing.items(), strict=True):
+        reasons = {kind.name: why for kind in possible if (why := kind.why_not(report.capabilities))}
+        assert reasons.keys() == kinds
+        assert all(f"nftables lacks {feature}" in why for why in reasons.values())
+        assert f"modprobe nft_{feature}" in render([report])
 
 
 def test_a_host_without_python_is_unusable(reports: dict[str, HostReport]) -> None:
@@ -160,6 +193,13 @@ def test_the_text_names_every_host_with_its_remedies(reports: dict[str, HostRepo
     assert f"{NO_PYTHON}: unusable" in text
     for report in reports.values():
         assert all(str(finding.remedy) in text for finding in report.findings if finding.level != "fine")
+
+
+def test_what_is_fine_shows_only_on_request_and_hosts_that_are_alike_share_their_lines() -> None:
+    reports = [HostReport(name, [HostFinding("fine", "root")]) for name in ("n1", "n2")]
+    reports.append(HostReport("n3", [HostFinding("fine", "root"), HostFinding("lacking", "no tc", "Install it.")]))
+    assert render(reports) == "n1 and n2: fine\nn3: usable, lacks 1\n  lacking   no tc\n            Install it."
+    assert render(reports, verbose=True).count("  fine      root") == 2
 
 
 @pytest.mark.parametrize(("names", "status"), [(f"{FINE},{STUNTED}", 0), (f"{FINE},{GONE}", 254), ("", 254)])

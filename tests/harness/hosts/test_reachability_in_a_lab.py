@@ -210,7 +210,7 @@ def vagrant(lab: Lab) -> Path:
 def test_hosts_are_said_to_reach_each_other_only_where_there_are_two() -> None:
     one: dict[str, tuple[str, ...]] = {"n1": ("10.0.0.1",)}
     two = one | {"n2": ("10.0.0.2",)}
-    assert Reachability(two).render().endswith("these reach each other: n1 at 10.0.0.1, n2 at 10.0.0.2")
+    assert Reachability(two).render().endswith("fine (n1 at 10.0.0.1, n2 at 10.0.0.2)")
     assert Reachability(one).render() == "between the hosts: not checked\n  n1 at 10.0.0.1 is the only usable host"
     assert Reachability({}).render() == "between the hosts: not checked\n  no host is usable"
 
