@@ -32,7 +32,9 @@ Command = Callable[..., Any]
 
 def _set_verbose(ctx: click.Context, param: click.Parameter, is_given: bool) -> None:
     if is_given and not ctx.resilient_parsing:
-        progress.current().verbose = True
+        display = progress.current()
+        display.verbose = True
+        ctx.call_on_close(lambda: setattr(display, "verbose", False))
 
 
 VERBOSE = click.option(

@@ -191,7 +191,7 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
     with progress.working("uploading programs") as work:
         work.total = sum(archives[tree].stat().st_size for trees in needed.values() for tree in trees)
         if receivers := [name for name, trees in needed.items() if trees]:
-            progress.log(
+            progress.announce(
                 f"uploading {work.total / 1e6:.0f} MB of programs to {join_names(receivers)}; they stay in "
                 f"{hosts[receivers[0]].store.path} for later runs, until `onethrone heal` removes them"
             )

@@ -42,7 +42,8 @@ def plan(**options: Any) -> Plan:
 
 def test_every_flag_of_a_run_is_a_keyword() -> None:
     flags = {flag for param in command.run.params for flag in param.opts if flag.startswith("--")}
-    assert {str(Option(name)) for name in OPTIONS} == flags - {"--dry-run", "--json", "--quiet", "--junit", "--summary"}
+    of_output = {"--dry-run", "--json", "--quiet", "--verbose", "--junit", "--summary"}
+    assert {str(Option(name)) for name in OPTIONS} == flags - of_output
 
 
 def test_an_option_needs_nothing_but_its_declaration(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,7 +27,7 @@ def test_the_exit_code_is_the_verdict(name: str, code: int) -> None:
 
 
 def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
-    result = CliRunner().invoke(command, [str(HISTORIES / "bad-leader-without-quorum-stays.jsonl")])
+    result = CliRunner().invoke(command, ["-v", str(HISTORIES / "bad-leader-without-quorum-stays.jsonl")])
     lines = result.stdout.splitlines()
     assert lines[0].startswith("Invalid: n3 stayed leader for ")
     assert "Broken: stepping-down. At 3.72 s: n3 led epoch 1 without a quorum" in lines[0]

@@ -73,7 +73,7 @@ def test_it_is_listed_and_judges_a_run_that_is_older_than_itself(copy: Path) -> 
 @pytest.mark.slow
 def test_a_run_that_breaks_it_is_shrunk(copy: Path) -> None:
     summary = output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30", code=1)
-    assert re.search(r"Invalid: .* led in .*epoch", summary)
+    assert re.search(r"Damage .* led in .*epoch", summary)
     command = "shrink results/latest --promise few-epochs --runs 3 --jobs 1 --out small --json"
     assert json.loads(output_of(copy, command))["promise"] == "few-epochs"
     assert re.search(r" led in .*epoch.* The promise few-epochs broke", (copy / "small/story.txt").read_text())

@@ -75,10 +75,10 @@ class Run(NamedTuple):
 
 
 def gives_the_verdict(result: CommandResult, run: Run) -> None:
-    """That of imported logs follows the incident."""
+    """It may follow a story."""
     lines = result.expect(run.code).stdout.splitlines()
     word = ("Valid", "Invalid", "Unknown")[run.code]
-    assert any(line.startswith(word) for line in (lines if run.kind == "imported" else lines[:1]))
+    assert any(line.startswith(word) for line in lines)
 
 
 def writes_a_page(result: CommandResult, run: Run) -> None:

@@ -160,7 +160,7 @@ class Intake:
     def fail(self, host: str, problem: str) -> None:
         """Log a problem that makes the run incomplete."""
         self.errors.append(f"{host}: {problem}")
-        self._monitor.log(f"{host}: {problem}")
+        self._monitor.announce(f"{host}: {problem}")
 
     def drain(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Wait for the last lines.  Returns, by host, how many it `sent` (None if unknown) and how many `received`."""

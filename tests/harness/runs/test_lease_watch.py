@@ -31,7 +31,7 @@ class Lines(Progress):
         super().__init__(quiet=True)
         self.lines: list[str] = []
 
-    def log(self, message: Text) -> None:
+    def log(self, message: Text, *, is_detail: bool = True) -> None:
         self.lines.append(str(message))
 
 
