@@ -113,7 +113,7 @@ def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
 
     if as_json:
         return verdict_file.text(verdict, incident=msgspec.to_builtins(incident.of_history(path)))
-    return incident_text.render(resolve(path), verdict)
+    return (incident_text.render if current().verbose else incident_text.brief)(resolve(path), verdict)
 
 
 def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Story] | None:

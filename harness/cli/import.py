@@ -13,8 +13,9 @@ import click
 import msgspec
 
 from onethrone.checker.history import read
-from onethrone.harness.cli.options import JSON, RESULTS
+from onethrone.harness.cli.options import JSON, RESULTS, VERBOSE
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.progress import current
 
 
 @click.command("import")
@@ -29,6 +30,7 @@ from onethrone.harness.common import exit_codes
 @click.option("--name", default="incident", help="The name of the run's folder.")
 @RESULTS
 @JSON
+@VERBOSE
 def command(
     logs: tuple[str, ...],
     system: str | None,
@@ -62,5 +64,6 @@ def command(
         more = {"folder": str(folder.path), "imported": imported, "incident": msgspec.to_builtins(incident)}
         click.echo(json.dumps(json.loads(verdict_file.text(verdict)) | more))
     else:
-        click.echo(incident_text.render(folder.path, verdict, incident), nl=False)
+        render = incident_text.render if current().verbose else incident_text.brief
+        click.echo(render(folder.path, verdict, incident), nl=False)
     sys.exit(exit_codes.of(verdict.valid))

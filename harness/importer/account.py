@@ -123,15 +123,17 @@ def assumptions(
 ) -> Iterator[str]:
     """Sentences on what the logs do not say, and what we took instead."""
     used = [account for account in accounts if account.servers]
-    if paths := [account.path for account in used if account.zone == "assumed"]:
-        yield f"{_subject(paths, used)} no time zone, so the times are taken as UTC. Give --zone if they are not."
     if paths := [account.path for account in used if account.year == "assumed"]:
         year = calendar.format(start_ns)[:4]
-        yield f"{_subject(paths, used)} no year, so it is taken as {year}. Give --year if it is not."
+        stated = f"Times without a year are taken to be in {year}, as another line states."
+        guessed = f"{_subject(paths, used)} no year, so it is taken as {year}."
+        yield f"{stated if calendar.is_year_stated else guessed} Give --year if that is wrong."
+    if paths := [account.path for account in used if account.zone == "assumed"]:
+        yield f"{_subject(paths, used)} no time zone, so the times are taken as UTC. Give --zone if they are not."
     if len(ensemble.clusters) > 1:
         yield f"The logs are from {len(ensemble.clusters)} clusters, by their ids. Each is judged as its own group."
     elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.parts) for server in ensemble.logged):
-        yield "All logs are taken to be from one cluster."
+        yield f"All logs are taken to be from one cluster{', and its failovers from one shard' * ensemble.is_sharded}."
     for name in dict.fromkeys(part.log.name for server in ensemble.logged for part in server.parts):
         hosts = [server.host for server in ensemble.logged if any(part.log.name == name for part in server.parts)]
         if name and len(hosts) > 1:
@@ -160,5 +162,5 @@ def doubts(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Iterat
 
 def _subject(paths: Sequence[str], used: Sequence[ImportedFile]) -> str:
     if len(paths) == 1:
-        return f"{paths[0]} states"
+        return f"{paths[0]} states" if len(used) > 1 else "The log states"
     return "The logs state" if len(paths) == len(used) else f"{len(paths)} of the files state"

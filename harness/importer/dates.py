@@ -3,21 +3,29 @@
 1.  A time without a zone is in the zone that the user gave, or else in UTC.  In the hour that summer time repeats, it
     is the first of the two times that does not put its log out of order.
 2.  A time without a year gets the one that puts it nearest to the line before it, so a log may run across New Year.
-3.  The first such time of all gets the year that the user gave; or else that of the logs that state one; or else the
-    last year in which it is not in the future.
+3.  The first such time of all gets the year that the user gave; or else that of the logs that state one; or else that
+    of a date in any message, if it is the day of the log; or else the last year in which it is not in the future.
 """
 
 from __future__ import annotations
 
 import re
 import time
+from collections.abc import Collection
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
 from onethrone.harness import Option, UsageError
 from onethrone.harness.systems.logs.log_formats import Timestamp
-from onethrone.harness.systems.logs.log_timestamps import DAY_NS, MINUTE_NS, SECOND_NS, to_datetime, with_year
+from onethrone.harness.systems.logs.log_timestamps import (
+    DAY_NS,
+    MINUTE_NS,
+    SECOND_NS,
+    read_time,
+    to_datetime,
+    with_year,
+)
 
 YEAR_MIN, YEAR_MAX = 1990, 2200
 """A time outside these years is from a clock that was never set, or from a damaged line."""
@@ -25,6 +33,7 @@ DISORDER_NS = 2 * SECOND_NS
 """How far a log may go back in time because its threads write out of order, or because some round to seconds."""
 
 _MIN_NS, _MAX_NS = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) * SECOND_NS for year in (YEAR_MIN, YEAR_MAX + 1))
+_DATE = re.compile(r"(?<!\d)(?:\d{4}[-/]\d\d[-/]\d\d|\d\d?[ /-][A-Z][a-z]{2}[ /-]\d{4})|[A-Z][a-z]{2} +\d\d?,? \d{4}")
 _OFFSET = re.compile(r"(?:UTC|GMT)?([+-])(\d{1,2})(?::?([0-5]\d))?", re.ASCII)
 
 
@@ -41,6 +50,21 @@ def parse_zone(text: str) -> tuple[str, tzinfo]:
     except (KeyError, ValueError, OSError):
         remedy = "Give a name such as Europe/Berlin, or an offset such as +02:00."
         raise UsageError(f"{text!r} is not a time zone", where=Option("zone"), remedy=remedy) from None
+
+
+def date_in(text: str, days: Collection[int]) -> Timestamp | None:
+    """The first date in a text that falls on one of these days without a year, or next to one.
+
+    >>> day = read_time("Mar  4 10:00:00")[0].ns // DAY_NS
+    >>> to_datetime(date_in("valid until 2035-01-01, renewed at 2031-03-04T09:59:00Z", [day]).ns).year
+    2031
+    """
+    for match in _DATE.finditer(text):
+        if stamp := (read_time(f"{match[0]} 12:00:00") or (None,))[0]:
+            day = stamp.ns // DAY_NS
+            if any(abs(_nearest_day(other, day) // DAY_NS - day) <= 1 for other in days):
+                return stamp
+    return None
 
 
 @lru_cache(maxsize=256)
@@ -63,6 +87,8 @@ class Calendar:
         self.year = year
         self.anchor_ns: int | None = None
         """A time of the incident.  A log without years begins within half a year of it."""
+        self.is_year_stated = False
+        """Whether a line gave that time."""
 
     def time_of(self, stamp: Timestamp, previous_ns: int | None) -> int | None:
         """The time of a line, given that of the line before it.  None if it cannot be true."""

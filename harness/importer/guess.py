@@ -21,8 +21,9 @@ The rules:
 1.  Where the logs cannot tell two faults apart, the schedule names the others.
 2.  Faults keep their order and their overlaps.  The time between them is left out, and long ones are shortened.
 3.  The lab's timeouts are not yours.  So a fault that moved the lead is held until the cluster has a leader again.
-    Any other cut or pause is lengthened by the time that the system needs to notice it.
+    A fault that only a timeout reveals lasts longer than that timeout, and than the retries that the log shows.
 4.  No evidence, no fault.  A leader that resigned, or fell to something that we cannot inject, gets none.
+    Nor does an address that never answered, and was then taken out of the configuration.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ import tomli_w
 from onethrone.checker.history import History, ordered, read
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
+from onethrone.harness import UsageError
 from onethrone.harness.common import durations, files
 from onethrone.harness.plan import file
 from onethrone.harness.plan.options import NemesisPlan
@@ -52,7 +54,7 @@ from onethrone.harness.report.changes.incident_file import Gap, Incident
 from onethrone.harness.report.incident.incident_words import QUOTE_MAX
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble
-from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, STORES
+from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, HINT_KINDS, STORES
 from onethrone.harness.systems.logs.log_parsing import failure_kind, printable, shorten
 
 FAULTS_MAX = 12
@@ -69,7 +71,11 @@ NOTICE_S = 15.0
 """A server that runs notices within this time of the others that it is cut off."""
 SYNC_MIN_S = 5.0
 """A sync that takes this long is an incident by itself."""
+RETRY_MAX_S = 180.0
+"""Maximum time for which a leader is taken to have retried its store."""
 
+_TIMED_OUT = ("partition", "pause", "dns", "slow-store", "refuse")
+"""The faults that a system notices only after a timeout."""
 _LOST = (*CLOSED_KINDS, "peer-timeout", "peer-unresolved", "peer-lost")
 _CUT_OFF = "kept running, but lost its peers"
 _TIMEOUTS = ("peer-timeout", "leader-timeout", "lost-quorum")
@@ -120,6 +126,8 @@ class Absence:
     moved_the_lead: bool = False
     unnoticed_s: float = 0.0
     """How long the fault has to last before a log shows it."""
+    least_s: float = 1.0
+    """The minimum length of the fault, however short the logs make it look."""
     params: dict[str, Any] = field(default_factory=dict)
 
     @property
@@ -144,17 +152,28 @@ def write(folder: Path, incident: Incident) -> None:
     if not absences:
         return
     plan, remark = _plan(run, {absence.kind for absence in absences})
-    detect_s = registry.create(plan.system, None, Ensemble({})).profile().timing.detect_s if plan else 0.0
+    detect_s = _detect_s(plan.system if plan else run.system)
     for absence in absences:
-        if absence.kind in ("partition", "pause", "dns") and not absence.moved_the_lead:
+        if absence.kind in _TIMED_OUT and absence.moved_the_lead:
+            absence.least_s = max(absence.least_s, detect_s + 1)
+        elif absence.kind in _TIMED_OUT:
             absence.unnoticed_s = detect_s
-        elif absence.kind == "disk-slow" and absence.moved_the_lead:
+        elif absence.kind == "disk-slow" and absence.led:
             absence.params["delay_ms"] = max(absence.params["delay_ms"], round(1500 * detect_s))
+            absence.least_s = 1.5 * detect_s
     longest = max(incident.gaps, key=lambda gap: gap.length_ns, default=None)
     text = _schedule(absences, longest.since / 1e9 if longest else 0, remark)
     files.write_atomically(folder / GUESS_NAME, text.encode())
     if plan is not None:
         file.save(plan, folder / "plan.toml")
+
+
+def _detect_s(system: str) -> float:
+    """How long a system takes to notice a fault.  If we cannot run it, as long as a lease of client-go lasts."""
+    try:
+        return registry.create(system, None, Ensemble({})).profile().timing.detect_s
+    except UsageError:
+        return NOTICE_S
 
 
 # ---- who was absent, and why -----------------------------------------------------------------------------------------
@@ -182,14 +201,15 @@ class _Logs:
                 self._add(op.process, op.f, op.time / 1e9, op.value or {})
 
     def _add(self, host: str, f: str, at_s: float, value: dict[str, Any]) -> None:
-        if f == "symptom" and value["kind"] != "led-before":
+        if f == "symptom" and value["kind"] not in ("led-before", "primary-seen", *HINT_KINDS):
             line, peer = value.get("line", ""), value.get("peer") or ""
             if value["kind"] == "removed":
                 self._about.get(peer or value.get("peer_name", host), []).append(
                     LoggedEvent(at_s, "removed", line=line)
                 )
                 return
-            if value["kind"] == "peer-unresolved":
+            placeholders = (address.rpartition(":")[0] for address in self._incident.placeholders)
+            if value["kind"] == "peer-unresolved" and value.get("peer_name") not in placeholders:
                 self._lookups.append(LoggedEvent(at_s, "peer-unresolved", peer, line))
             self._own[host].append(LoggedEvent(at_s, value["kind"], value.get("duration_s"), line))
             self._about.get(peer, []).append(LoggedEvent(at_s, value["kind"], line=line))
@@ -277,7 +297,10 @@ class _Logs:
             kind, others = ("slow-store", ["partition"]) if gap.cause == "store-slow" else (kind, others)
             if gap.cause in ("store-slow", "store-lost", "bad-certificate"):
                 since_s, victim = min(gap.since, clue.time) / 1e9, gap.old_leader or host
-                yield Absence(victim, since_s, gap.until / 1e9, kind, _logged(clue.line), others)
+                failures = [e for e in own if e.kind.startswith("store-") and e.at_s <= gap.since / 1e9]
+                retried_s = min(RETRY_MAX_S, gap.since / 1e9 - _periods(failures)[-1][0].at_s) if failures else 0
+                evidence, until_s = _logged(clue.line), gap.until / 1e9
+                yield Absence(victim, since_s, until_s, kind, evidence, others, least_s=retried_s + 1)
 
     def _removal(self, host: str) -> LoggedEvent | None:
         """The line on a server's removal, unless it was only cleared away after a failure or a shutdown."""
@@ -433,7 +456,7 @@ class _Logs:
         """A server that the others lost for a while, once the cluster had a leader."""
         own, leaders = self._own[host], self._incident.leaders
         next_s = leaders[0].since / 1e9 + NEAR_S if leaders else 0.0
-        for lost in self._about[host]:
+        for lost in [] if self._is_placeholder(host) else self._about[host]:
             if lost.kind not in _LOST or lost.at_s < next_s or (own and lost.kind in CLOSED_KINDS):
                 continue
             if lost.kind == "peer-unresolved" or failure_kind(lost.line) == "peer-unresolved":
@@ -451,6 +474,16 @@ class _Logs:
                     absence.kind, absence.alternatives = "pause", ("partition",)
             yield absence
             next_s = math.inf if absence.until_s is None else absence.until_s + NEAR_S
+
+    def _is_placeholder(self, host: str) -> bool:
+        """Whether a server without a log never answered from another's start on, and was then removed."""
+        about = self._about[host]
+        kinds = {event.kind for event in about}
+        has_led = any(leader.host == host for leader in self._incident.leaders)
+        if self._own[host] or has_led or "removed" not in kinds or "peer-back" in kinds:
+            return False
+        recent = (_between(own, about[0].at_s - NOTICE_S, about[0].at_s) for own in self._own.values())
+        return any(event.kind == "started" for events in recent for event in events)
 
     def _leaderless_since_s(self, host: str, at_s: float) -> float | None:
         """When a running server lost its leader, if that was shortly before this time and it has had none since."""
@@ -558,7 +591,7 @@ def _timing(absence: Absence, burst: list[Absence], scale: float, first_id: str)
         follows_a_leader = any(other.moved_the_lead for other in burst[: burst.index(absence)])
         timing |= {"after": "converged"} if absence.led and follows_a_leader else {}
     length_s = 0 if absence.kind == "remove-member" else (absence.end_s - absence.since_s) * scale
-    timing["for"] = _duration(max(1.0, length_s) + absence.unnoticed_s)
+    timing["for"] = _duration(max(absence.least_s, max(1.0, length_s) + absence.unnoticed_s))
     return timing | ({"until": "converged"} if absence.moved_the_lead else {})
 
 

@@ -12,6 +12,7 @@ The rules:
 4.  Where servers are interleaved, rule 2 is a guess.  A leader that rests on such a line is never accused.
 5.  Lines that a part repeats in order, as after `kubectl logs >> file`, are read once.
 6.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
+7.  If a server loses its role or its leader, the last warnings before that which no reader understood are kept.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
 they wait until "Starting quorum peer, myid=2".
@@ -25,7 +26,7 @@ import re
 from array import array
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,7 @@ from onethrone.harness.importer.signs_of_life import SignsOfLife
 from onethrone.harness.importer.source_file import SourceFile
 from onethrone.harness.importer.sources import Log
 from onethrone.harness.systems.logs.log_formats import PRIMARY_KINDS, LogFormat, Record, ServerNames, Symptom, Timestamp
-from onethrone.harness.systems.logs.log_parsing import LINE_MAX, printable, trouble_in
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, printable, trouble_in, without_numbers
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 from onethrone.harness.systems.reports import (
     GroupCreated,
@@ -75,7 +76,10 @@ SEARCHES_MAX = 50
 """Maximum number of times that a part looks for a line among all its earlier ones."""
 STEPS_MAX = 8
 """Maximum number of times that a part's clock gets a new offset."""
+WARNINGS_MAX, WARNING_NS = 2, 30 * SECOND_NS
+"""Maximum number of the warnings of rule 7, and their maximum age."""
 
+_ALARM = re.compile(r"suspect|\bfail|time[d ]*out\b(?![=:])|unreachable|refused|is down|\blost\b", re.IGNORECASE)
 _TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d")
 
 
@@ -161,6 +165,8 @@ class LogPart:
     labels: dict[str, str] = field(default_factory=dict)
     is_starting: bool = False
     """Whether its server has started, and reported no state since."""
+    has_taken_part: bool = False
+    """Whether its server has followed, or led in a known epoch."""
     predecessor: LogPart | None = None
     """The part of the same server, if that has started again under a new address."""
 
@@ -173,6 +179,11 @@ class LogPart:
         """The groups in which no leadership from before its first line can still come to light."""
         self._win: PendingOp | None = None
         """Its last state, if it began to lead with that.  A promotion that takes long proves that premature."""
+        self._promotion: StateReport | None = None
+        """The report of that win, while the promotion lasts.  The next `contact` completes it."""
+        self._state: StateReport | None = None
+        self._warnings: deque[tuple[int, str, str]] = deque(maxlen=WARNINGS_MAX)
+        """The time, the message and the line of each."""
         self._start = -1
         """The offset of its last start."""
         self._own_kinds: set[str] = set()
@@ -200,6 +211,7 @@ class LogPart:
             outcome = UNDERSTOOD if reports or self.log_format.recognizes(record) else UNRELATED
             if not reports and record.level != "debug" and self._signs.is_contradicted(record.message):
                 reports, outcome = [Symptom(at, "unclear", record.line[:LINE_MAX])], UNCLEAR
+            self._note_warning(record, reports, outcome)
             for report in sorted(reports, key=lambda report: isinstance(report, Symptom) and report.kind == "contact"):
                 if isinstance(report, UnreadableLine):
                     outcome = UNREADABLE
@@ -218,6 +230,18 @@ class LogPart:
         self._own_kinds |= kinds & {"peer-unresolved", "bad-certificate"}
         trouble = trouble_in(record, at)
         return [trouble] if trouble and trouble.kind not in kinds | self._own_kinds else []
+
+    def _note_warning(self, record: Record, reports: Sequence[object], outcome: str) -> None:
+        """Rule 7.  Of lines that differ only in their numbers, the last one stays."""
+        is_known = any(isinstance(report, Symptom | StateReport) for report in reports)
+        is_over = self._state is not None and self._state.role == "LOOKING"
+        if is_known or is_over or record.level == "debug" or not self.log_format.standing_leader:
+            return
+        if record.level in ("warn", "error") or (outcome == UNDERSTOOD and _ALARM.search(record.message, 0, LINE_MAX)):
+            message = without_numbers(record.message[:LINE_MAX])
+            if self._warnings and self._warnings[-1][1] == message:
+                self._warnings.pop()
+            self._warnings.append((self.last, message, record.line[:LINE_MAX]))
 
     def _is_repeated(self, record: Record, at_ns: int) -> bool:
         """Whether the log has gone back to a line that it had before, and not yet passed the last one."""
@@ -266,6 +290,8 @@ class LogPart:
             value = {**report.extra, **self._signs.report(None, self.last)}
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", value)
             self._bursts.clear()
+            self._warnings.clear()
+            self._promotion = self._state = None
         elif isinstance(report, ReportedError):
             value = {"signature": report.signature, "line": report.line}
             self._add_or_count((report.signature,), report.at or at, at, "complaint", value)
@@ -274,12 +300,15 @@ class LogPart:
 
     def _take_symptom(self, report: Symptom, at: HostTime) -> None:
         if report.kind == "contact":
+            if self._promotion is not None:
+                self._take_state(replace(self._promotion, at=at), at, is_doubtful=False)
             self._signs.contact(report.group, self.last)
             self._win = None
         elif report.kind != "led-before" or self._may_have_led(report.group):
             self._has_led |= {report.group} if report.kind == "led-before" else set()
             if report.kind == "promoting" and self._win is not None:
                 self._win.value |= {"role": "LOOKING", "leader": None, "established": False}
+                self._promotion = self._state
             fields = {"kind": report.kind, "peer": report.peer, "duration_s": report.duration_s, "group": report.group}
             fields["longest_s"] = report.longest_s
             if report.kind == "leader-timeout":
@@ -321,12 +350,24 @@ class LogPart:
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         if (echo := self._bursts.get(("unclear", None, None, None, None))) and self.last - echo.at <= ECHO_NS:
             self._events.remove(echo)
+        self._add_warnings(report, at)
+        self._state, self._promotion = report, None
+        self.has_taken_part |= report.role == "FOLLOWING" or (report.role == "LEADING" and report.epoch is not None)
         event = self._add(report.at, at, "state", value | self._signs.report(report, self.last))
         event.is_doubtful, self.is_starting = is_doubtful, False
         self._win = event if report.established else None
         self.doubtful += is_doubtful
         self.state_times.append(event.at)
         self._bursts.clear()
+
+    def _add_warnings(self, state: StateReport, at: HostTime) -> None:
+        """Rule 7.  They get the time of this state, because events stay in order."""
+        before = self._state
+        if state.role == "LOOKING" or (before.role != state.role if before else state.role == "LEADING"):
+            for logged_ns, _, line in self._warnings:
+                if self.last - logged_ns <= WARNING_NS and not self.is_starting:
+                    self._add(state.at, at, "symptom", {"kind": "warning", "line": line})
+            self._warnings.clear()
 
     def _members(self, group: str | None) -> dict[str, None]:
         if group not in self.groups and len(self.groups) >= NAMES_MAX:
@@ -362,7 +403,7 @@ class LogPart:
         with self.lines_path.open("ab") as lines, self.spool.open("ab") as events:
             lines.write(b"".join(self._lines))
             events.write(_encoder.encode_lines(self._events))
-        self._lines, self._events, self._bursts = [], [], {}
+        self._lines, self._events, self._bursts, self._win = [], [], {}, None
 
     def events(self) -> Iterator[PendingOp]:
         """Its events in the order of its lines, after `flush`.  No file stays open between two of them."""

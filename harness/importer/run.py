@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.common.progress import working
 from onethrone.harness.importer import account, guess, history
 from onethrone.harness.importer.clocks import Clocks
-from onethrone.harness.importer.dates import Calendar
+from onethrone.harness.importer.dates import Calendar, date_in
 from onethrone.harness.importer.history import PlacedPart, Span
 from onethrone.harness.importer.parts import LogSplitter
 from onethrone.harness.importer.servers import Ensemble
@@ -35,7 +35,7 @@ from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 
 LENGTH_MAX_NS = 10 * 365 * DAY_NS
-PEEKED_LINES = 100
+PEEKED_LINES = 20_000
 """How far into each log we look for a year, for the logs that state none."""
 
 
@@ -107,6 +107,7 @@ def write_history(
     """Writes the history and the servers' logs into an empty folder.  Raises UsageError or OSError."""
     if calendar.year is None:
         calendar.anchor_ns = next(filter(None, (_first_dated(log, calendar) for log in sources.logs)), None)
+        calendar.is_year_stated = calendar.anchor_ns is not None
     with tempfile.TemporaryDirectory(prefix=".spool-", dir=folder.path) as spool, working("reading the logs") as work:
         splitter = LogSplitter(formats, calendar, Path(spool), is_given=options.system is not None)
         for log in sources.logs:
@@ -120,15 +121,23 @@ def write_history(
         window = _checked(_window(options, calendar, span), span, calendar)
         imported = _imported(ensemble, clocks, parts, window)
         imported.zone, imported.files = calendar.zone_name, account.files(splitter, ensemble, sources.skipped)
-        imported.assumptions = list(account.assumptions(imported.files, ensemble, calendar, span[0]))
-        imported.assumptions += account.doubts(imported, ensemble, calendar)
+        imported.assumptions = list(account.doubts(imported, ensemble, calendar))
+        imported.assumptions += account.assumptions(imported.files, ensemble, calendar, span[0])
         history.write_logs(folder, ensemble, parts, window)
         history.write(folder, _run_value(options.name, ensemble, imported), ensemble, parts, window)
 
 
 def _first_dated(log: Log, calendar: Calendar) -> int | None:
-    stamps = (record.time for record in islice(log.files[0].records(), PEEKED_LINES))
-    return next((calendar.time_of(stamp, None) for stamp in stamps if stamp is not None and stamp.has_year), None)
+    """The first time in a log that has a year: that of a line, or else one that a message mentions."""
+    days = set()
+    for record in islice(chain.from_iterable(file.records() for file in log.files), PEEKED_LINES):
+        if record.time and record.time.has_year:
+            return calendar.time_of(record.time, None)
+        if record.time and record.time.has_date:
+            days.add(record.time.ns // DAY_NS)
+    lines = islice(chain.from_iterable(file.entries() for file in log.files), PEEKED_LINES)
+    stamp = next(filter(None, (date_in(text, days) for _, text, _ in lines)), None)
+    return calendar.time_of(stamp, None) if stamp else None
 
 
 def _window(options: ImportOptions, calendar: Calendar, span: Span) -> Span:

@@ -10,6 +10,7 @@
     servers with one id, and so of two clusters.  That is an error.
 6.  If the servers state several cluster ids, each cluster is a group.
 7.  Candidates for different leases are different programs, even if they have the name of one host.
+8.  In a cluster with shards, a server that was only ever a primary may be another shard's.  Its states are left out.
 
 A host gets its name from the user, or else from its envelope, its lines or its file, in that order.  Among several
 files, a file's name beats an address or an opaque id.
@@ -148,6 +149,7 @@ class Ensemble:
     def __init__(self, parts: Sequence[LogPart]) -> None:
         self.servers = _servers(parts, _join_names(parts))
         self.logged = [server for server in self.servers if server.parts]
+        self.is_sharded = len(self.logged) > 1 and getattr(parts[0].log_format, "is_sharded", False)
         self._by_name = {name: server for server in self.servers for name in server.names}
         self._by_part = {part: server for server in self.logged for part in server.parts}
         self.covered: dict[LogPart, list[LogPart]] = {}
@@ -208,7 +210,10 @@ class Ensemble:
         server, better = self._by_part[part], self.covered[part]
         names = list(part.numbers)
         sids = [getattr(self.named(part, name), "sid", None) for name in names]
+        is_bystander = self.is_sharded and not any(own.has_taken_part for own in server.parts)
         for event in part.events():
+            if is_bystander and event.f == "state":
+                continue
             if better and any(other.first <= event.at <= other.last for other in better):
                 continue
             value = event.value

@@ -88,6 +88,7 @@ def of_ops(ops: Iterable[Op]) -> Incident:
     epochs: dict[int | None, int | None] = {leader.op: leader.epoch for leader in incident.leaders}
     for gap in incident.gaps:  # the line that ended it may not have named the epoch
         gap.epoch = epochs.get(gap.new_op, gap.epoch)
+        signs.add_hints(gap)
     incident.gaps.sort(key=lambda gap: gap.since)
     incident.flapping = sorted(_flapping(incident.gaps), key=lambda flapping: flapping.since)
     incident.symptoms = signs.counts()

@@ -18,6 +18,7 @@ The cause of a gap is the first of these that fits:
     unreachable    they lost contact with it, and do not say how
 
 These say how a leader fell.  If a line says why, such as "No space left on device", that is the cause (`ROOTS`).
+Any other trouble near the gap's beginning is a hint, which is shown and decides nothing.
 
 If the logs begin after the last election, the first gap has lost the server that logged what only a leader logs, or
 else the one on which the others timed out, or else the only one that they had just lost.  A gap with no leader before
@@ -39,7 +40,7 @@ from onethrone.harness.report.changes.incident_file import Clue, Gap, Leader, Sy
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, PRIMARY_KINDS
+from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, NAMING_KINDS, PRIMARY_KINDS
 from onethrone.harness.systems.logs.log_layout import text_field
 from onethrone.harness.systems.logs.log_parsing import failure_kind, shorten
 
@@ -62,6 +63,7 @@ SCANNED_MAX = 500
 """Maximum number of them that are read for one gap, on either side of its beginning."""
 COUNTS_MAX = 1_000
 CLUES_MAX = 3
+HINTS_MAX = 2
 LINE_MAX = 300
 CHRONIC_NS = 60_000_000_000
 """A leader that has led for this long beside bad names or certificates does not fall to them."""
@@ -84,6 +86,9 @@ ROOTS: dict[str, tuple[Cause, tuple[str, ...]]] = {
     "resigns": ("resigned", ("resigned",)),
 }
 """By symptom, the most telling first: the cause that it shows, and the ways to fall that it can explain."""
+_HINTS = (*ROOTS, "stall", "store-denied", *_OF_ONE_STORE, "transfer", "peer-suspected")
+_HINTS += (*CLOSED_KINDS, "peer-timeout", "peer-lost", "leader-timeout", "warning")
+"""The symptoms that may be hints, the most telling first."""
 
 
 @dataclass
@@ -168,7 +173,7 @@ class Signs:
         if clue.kind == "leader-timeout" and clue.duration_s:
             self._timeout_ns = round(clue.duration_s * 1e9)
         key = (clue.host, clue.kind, clue.peer_name if clue.kind in PRIMARY_KINDS else clue.peer)
-        if clue.kind != "primary" and (key in self._counts or len(self._counts) < COUNTS_MAX):
+        if clue.kind not in (*NAMING_KINDS, "warning") and (key in self._counts or len(self._counts) < COUNTS_MAX):
             total = self._counts.setdefault(key, SymptomCount(clue, op.time, 0))
             total.last_time = op.time
             if (clue.duration_s or 0) > (total.first.duration_s or 0):
@@ -310,6 +315,26 @@ class Signs:
                     reports.old.until = clue.time
                 return
 
+    def add_hints(self, gap: Gap) -> None:
+        """Adds the troubles that the gap's clues leave out.  Gossip may be slower than the election."""
+        end = min(gap.until, gap.since + NEAR_NS)
+        signs = [
+            clue
+            for clue in self.around(Gap(gap.since - 2 * NEAR_NS, end, None, group=gap.group))
+            if clue.kind in _HINTS and clue.time <= end + (NEAR_NS if clue.kind == "peer-suspected" else 0)
+            if clue.kind != "warning" or gap.cause in _OWN
+            if not (clue.kind == "removed" and clue.peer_name)  # a start replays old ones
+        ]
+        signs.sort(key=lambda clue: (_HINTS.index(clue.kind), not (clue.peer or clue.peer_name)))
+        shown = {_subject(clue) for clue in gap.clues}
+        if gap.old_leader and gap.cause not in _UNSTATED:
+            shown |= {gap.old_leader, "leader-timeout"}  # of course the others lost it
+        for clue in [] if gap.is_routine else signs:
+            is_vague = not (clue.peer or clue.peer_name) and clue.kind in {hint.kind for hint in gap.hints}
+            if len(gap.hints) < HINTS_MAX and _subject(clue) not in shown and not (is_vague and clue.kind != "warning"):
+                gap.hints.append(clue)
+                shown.add(_subject(clue))
+
     def _lost_followers(self, gap: Gap, since: int) -> dict[str, Clue]:
         """The peers that the old leader had lost, and not regained, well before it stepped down."""
         lost: dict[str, Clue] = {}
@@ -346,6 +371,13 @@ class Signs:
         return [clue for clue in signs if clue.group in (None, gap.group) or clue.kind in _OF_ONE_STORE]
 
 
+def _subject(clue: Clue) -> str:
+    """What a clue is about.  A second clue with the same subject adds little."""
+    if clue.kind.startswith("peer-") and clue.kind not in ROOTS:
+        return clue.peer or clue.peer_name or clue.kind
+    return clue.line if clue.kind == "warning" else clue.kind
+
+
 def _closed_for_good(earlier: list[Clue], near: list[Clue], gap: Gap) -> list[Clue]:
     """Of the earlier signs, those on connections to the old leader, if their server was then refused."""
     refusals = (clue for clue in [*earlier, *near] if clue.kind == "peer-refused" and clue.time <= gap.since)
@@ -370,6 +402,7 @@ def _beginning(reports: GapReports, signs: list[Clue]) -> Clue:
 
 def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
     during = [clue for clue in signs if clue.time <= gap.until]
+    yield "transferred", [clue for clue in during if clue.kind == "transfer" and abs(clue.time - gap.since) < NEAR_NS]
     starts = [clue for clue in during if clue.kind == "starting" and clue.time <= gap.since]
     yield "start", starts if gap.new_leader else []
     yield "unresolved", [clue for clue in during if clue.kind == "peer-unresolved"]
@@ -377,6 +410,7 @@ def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, li
     yield "silent", [clue for clue in during if clue.kind == "leader-timeout"]
     yield "silent", [clue for clue in during if clue.kind == "peer-timeout"]
     yield "start", starts
+    yield "unreachable", [clue for clue in during if clue.kind == "peer-lost"]
 
 
 def _of_old_leader(reports: GapReports, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:

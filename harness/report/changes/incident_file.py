@@ -63,6 +63,8 @@ class Gap(LeaderChange):
 
     clues: list[Clue] = msgspec.field(default_factory=list)
     """The lines that show the cause, the most telling first."""
+    hints: list[Clue] = msgspec.field(default_factory=list)
+    """Other troubles that were logged around its beginning, and may have caused it."""
     error_ns: int = 0
     """How far its length may be off, because its ends are on different clocks."""
     clocks: list[str] = msgspec.field(default_factory=list)
@@ -138,6 +140,8 @@ class Incident(msgspec.Struct):
     """What a sentence calls each group."""
     is_about_primaries: bool = False
     """Whether the leaders are primaries that the servers watch, and go by their addresses."""
+    placeholders: list[str] = []
+    """The addresses that were configured as a primary, never answered, and were replaced."""
     length_ns: Time = 0
     is_complete: bool = True
     """False if there were too many leaders, so that it ends at `length_ns`, before the logs do."""

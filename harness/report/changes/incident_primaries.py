@@ -13,6 +13,7 @@ The rules:
 3.  Several watchers report one outage, and some learn of the new primary late.  The first to see its end counts.
 4.  Only the watcher that was elected sees the promotion.  For the others, the gap has ended earlier.
 5.  An outage without an end lasts until its watcher's last symptom.  A watcher that restarts forgets it.
+6.  An address that was configured, gave no sign of life, and was then configured away is a placeholder.  It never led.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ CONFIRM_NS = 10_000_000_000
 """Watchers confirm the failure of a primary within this time of each other."""
 LOOKUP_NS = 30_000_000_000
 """A failed lookup of its name explains the loss of a primary for this long, which is Sentinel's default timeout."""
+SILENT_NS = 65_000_000_000
+"""If a watcher does not report a new address as down within this time, it has answered."""
 COMPARED_MAX = 100
 """Maximum number of earlier gaps with which an outage is compared."""
 UNNAMED = "a primary"
@@ -48,9 +51,11 @@ class _Watch:
 
 def retell(incident: Incident, signs: Iterable[Clue]) -> None:
     """Replaces the leaders and the gaps with those of the primaries, if the signs are about any."""
-    outages = _Outages(incident.leaders)
+    outages, placeholders = _Outages(incident.leaders), _placeholders(signs)
     for clue in signs:
-        outages.feed(clue)
+        if (clue.group, clue.peer_name) not in placeholders and clue.kind != "primary-seen":
+            outages.feed(clue)
+    incident.placeholders = sorted({str(address) for _, address in placeholders})
     incident.gaps = []
     if not (outages.gaps or outages.first):
         return
@@ -69,6 +74,27 @@ def retell(incident: Incident, signs: Iterable[Clue]) -> None:
             leader = Leader(gap.new_leader, None, gap.until, None, gap.new_op or 0, gap.seen_by[0], gap.group)
             incident.leaders.append(current.setdefault(gap.group, leader))
     incident.leaders = sorted((own for own in incident.leaders if own.until != own.since), key=lambda own: own.since)
+
+
+def _placeholders(signs: Iterable[Clue]) -> set[tuple[str | None, str | None]]:
+    """Rule 6: the group and the address of each."""
+    replaced, answered = set(), set()
+    settings: dict[tuple[str, str | None], tuple[Clue, bool]] = {}  # with whether that address has been found down
+    for clue in (clue for clue in signs if clue.kind in PRIMARY_KINDS):
+        watch = (clue.host, clue.group)
+        setting, is_down = settings.get(watch, (None, False))
+        if setting is None and clue.kind != "primary-set":  # it was configured before the log begins
+            answered.add((clue.group, clue.peer_name))
+        elif setting and (clue.kind == "failover" or (not is_down and clue.time - setting.time > SILENT_NS)):
+            answered.add((clue.group, setting.peer_name))
+        if clue.kind in ("primary-seen", "primary-back", "failover"):
+            answered.add((clue.group, clue.peer_name))
+        elif clue.kind == "primary-set":
+            replaced |= {(clue.group, setting.peer_name)} if setting and setting.peer_name != clue.peer_name else set()
+            settings[watch] = clue, False
+        elif setting and clue.kind == "primary-down":
+            settings[watch] = setting, True
+    return replaced - answered
 
 
 def _measure(gap: Gap, lookups: list[Clue]) -> None:

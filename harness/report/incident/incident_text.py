@@ -1,4 +1,4 @@
-"""Imported logs for a terminal: the incident, who led when, what the servers logged, what was read, and what to do."""
+"""Imported logs for a terminal.  `brief` is the default, and `render` has everything."""
 
 from __future__ import annotations
 
@@ -6,20 +6,100 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from onethrone.checker.history import read
+from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path
+from onethrone.harness.common.terminal import colored
 from onethrone.harness.report.changes.incident_causes import ROOTS
-from onethrone.harness.report.changes.incident_file import Incident
+from onethrone.harness.report.changes.incident_file import Gap, Incident
 from onethrone.harness.report.changes.table import ChangeTable
 from onethrone.harness.report.formatting import thousands, truncate, visible
 from onethrone.harness.report.incident.incident_view import IncidentView, incident_view
-from onethrone.harness.report.incident.incident_words import QUOTE_MAX
+from onethrone.harness.report.incident.incident_words import QUOTE_MAX, gap_length, notable_gap
 from onethrone.harness.report.incident.wall_clock import WallClock
 from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.systems.logs.log_parsing import shorten
 
 ROWS_MAX = 16
+BRIEF_MAX = 3
+"""Maximum number of leaders, of further gaps, and of lines of proof in the brief text."""
 NO_GUESS = "No fault is guessed: no line shows one that Onethrone can inject."
+NEVER_VALID = "Logs do not say which faults were active, so they never prove a cluster valid."
+_SERIOUS = ("disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved")
+_SERIOUS += ("store-denied", "failover-failed")
+
+
+def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str:
+    """A few lines about an imported history or its folder.  Raises HistoryError."""
+    view = incident_view(path, verdict, incident, ROWS_MAX)
+    assert view is not None
+    gap, report, is_invalid = notable_gap(view.incident), report_path(path), verdict.valid is False
+    gap = gap if gap and not (gap.is_routine and gap.new_leader) else None
+    files = plural(sum(bool(file.servers) for file in view.files), "file")
+    rows = {
+        "Proof": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
+        "Cause": [*_cause_lines(gap, view)] if gap else [],
+        "Also": [*_other_lines(gap, view)],
+        "Leaders": [_leaders(view)] if view.incident.leaders else [],
+        "Read": [f"{files} of {view.system}, {view.span}"],
+        "Doubt": [_main_doubt(view, verdict)],
+        "Report": [str(report)] if report.is_file() else [],
+        "Next": [steps_after_import(path)[0].command],
+    }
+    lines = [f"{'' if n else f'{label}:':9}{text}" for label, texts in rows.items() for n, text in enumerate(texts)]
+    return "\n".join([colored(view.judgment if is_invalid else view.headline, verdict.valid), *lines]) + "\n"
+
+
+def _cause_lines(gap: Gap, view: IncidentView) -> Iterator[str]:
+    yield view.wording.cause(gap)
+    if gap.cause not in ("start", "unknown") and gap.clues and gap.clues[0].line:
+        yield _quote(gap.clues[0].host, gap.clues[0].line)
+
+
+def _other_lines(main: Gap | None, view: IncidentView) -> Iterator[str]:
+    """What else may have caused the main gap, the longest gap of each other cause, and serious troubles at any time."""
+    wording, gaps = view.wording, sorted(view.incident.gaps, key=lambda gap: gap.weight_ns)
+    clues = (
+        [hint for hint in main.hints if hint.kind != "peer-suspected" or not (hint.peer or hint.peer_name)]
+        if main
+        else []
+    )
+    others = [gap for gap in gaps if gap is not main and gap.old_leader and not gap.is_routine]
+    longest = [*{gap.cause: gap for gap in others}.values()]
+    longest.sort(key=lambda gap: (gap.cause in ("unknown", main and main.cause), -gap.weight_ns))
+    shown = [*longest[:BRIEF_MAX], *([main] if main else [])]
+    kinds = {clue.kind for clue in (*clues, *(clue for gap in shown for clue in gap.clues))}
+    serious = [total.first for total in view.incident.symptoms if total.first.kind in _SERIOUS]
+    clues += [*{clue.kind: clue for clue in reversed(serious) if clue.kind not in kinds}.values()][:BRIEF_MAX]
+    rows = [(clue.time, wording.clue(clue)) for clue in clues]
+    rows += [(gap.since, f"nobody led for {gap_length(gap)}. {wording.cause(gap)}") for gap in longest[:BRIEF_MAX]]
+    yield from (f"{view.clock.second(time)} {text}" for time, text in sorted(rows))
+    yield from filter(None, [wording.placeholders()])
+
+
+def _leaders(view: IncidentView) -> str:
+    leaders, labels = view.incident.leaders, view.incident.labels if len(view.incident.labels) > 1 else {}
+    texts = [f"{thousands(len(leaders) - BRIEF_MAX)} earlier"] if len(leaders) > BRIEF_MAX else []
+    for leader in leaders[-BRIEF_MAX:]:
+        group = visible(f" in {labels[leader.group]}") if leader.group in labels else ""
+        texts.append(f"{view.wording.leader(leader)}{group} from {view.clock.second(leader.since)}")
+    return ", ".join(texts)
+
+
+def _main_doubt(view: IncidentView, verdict: Verdict) -> str:
+    """The first of: what was left out, what may be misread, whose log is missing, and what was assumed."""
+    files, clocks = view.imported.files, view.imported.clocks.values()
+    problems = [f"{file.path}: {[*file.notes, 'not recognized'][0]}" for file in files if not file.servers]
+    problems += (
+        [] if view.incident.is_complete else ["There are too many elections. Use --since to see the later ones."]
+    )
+    problems += doubts(verdict)
+    problems += [view.wording.clue(total.first) for total in view.incident.symptoms if total.first.kind == "unclear"]
+    problems += [f"{file.path}: {note}" for file in files if file.servers for note in file.notes]
+    are_times_unsure = any(file.year == "assumed" for file in files) or any(clock.steps for clock in clocks)
+    problems += [*view.assumptions, view.unlogged] if are_times_unsure else [view.unlogged, *view.assumptions]
+    first, *rest = [*filter(None, problems)] or [NEVER_VALID]
+    return visible(f"{first} (-v has more)" if rest else first)
 
 
 def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> str:
@@ -74,7 +154,9 @@ def _change_lines(changes: ChangeTable, clock: WallClock) -> Iterator[str]:
         group, at, length = f"{row.group}: " if row.group else "", clock.time(row.change.since), row.figures[-1]
         if length.text:
             yield f"{at}  {group}nobody, for {' '.join(filter(None, [length.text, length.note]))}. {row.why}"
-            yield from (f"{'':{len(at)}}    {_quote(quote.host, quote.text)}" for quote in row.quotes[:1])
+            hints = {hint.op for hint in row.change.hints} if isinstance(row.change, Gap) else set()
+            quotes = [quote for quote in row.quotes if quote is row.quotes[0] or quote.op in hints]
+            yield from (f"{'':{len(at)}}    {_quote(quote.host, quote.text)}" for quote in quotes)
         if row.leader:
             yield f"{clock.time(row.change.until)}  {group}{', '.join([row.leader + row.grant, *row.notes])}"
         if row.steps:

@@ -75,6 +75,8 @@ class IncidentView(NamedTuple):
     unlogged: str
     """A sentence on the servers without a log."""
     judgment: str
+    wording: Wording
+    imported: Imported
 
 
 def incident_view(
@@ -116,6 +118,8 @@ def incident_view(
         [visible(assumption) for assumption in imported.assumptions],
         _unlogged(run, incident),
         _judgment(verdict),
+        wording,
+        imported,
     )
 
 
@@ -187,11 +191,11 @@ def _steps(leader: Leader, clock: WallClock) -> str:
 
 
 def _quotes(gap: Gap) -> list[Quote]:
-    """The most telling line of each server."""
+    """The most telling line of each server, and then the hints."""
     by_host: dict[str, Quote] = {}
     for clue in (_printable(clue) for clue in gap.clues if clue.line and gap.cause != "start"):
         by_host.setdefault(clue.host, Quote(clue.host, clue.line, clue.op))
-    return list(by_host.values())
+    return [*by_host.values(), *(Quote(hint.host, hint.line, hint.op) for hint in map(_printable, gap.hints))]
 
 
 def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
@@ -220,7 +224,7 @@ def _story(gap: Gap, incident: Incident, wording: Wording) -> Story:
         is_fall = clue.kind == "LOOKING" and clue.host == gap.old_leader
         return visible(f"{clue.host} no longer leads.") if is_fall else f"{wording.clue(clue)}."
 
-    lines = [StoryLine(clue.time, step(clue), clue.op, clue.host) for clue in gap.clues]
+    lines = [StoryLine(clue.time, step(clue), clue.op, clue.host) for clue in (*gap.clues, *gap.hints)]
     leader = next((own for own in incident.leaders if own.op == gap.new_op), None)
     if leader:
         is_own, name = gap.clocks[-1] == leader.host, wording.leader(leader)

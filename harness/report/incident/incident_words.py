@@ -31,6 +31,7 @@ _CLUES = {
     "peer-timeout": "{host} times out waiting for {peer}",
     "peer-unresolved": "{host} cannot resolve the address of {peer}",
     "peer-lost": "{host} loses contact with {peer}",
+    "peer-suspected": "{host} suspects that {peer} has failed",
     "peer-back": "{host} reaches {peer}",
     "leader-timeout": "{host} times out waiting for its {leader}",
     "lost-quorum": "{host} has no quorum",
@@ -57,6 +58,7 @@ _CLUES = {
     "failover": "{host} switches to {primary}",
     "failover-failed": '{host} gives up a failover: "{line}"',
     "unclear": '{host} logs a line that we do not understand: "{line}"',
+    "warning": '{host} logs "{line}"',
     "starting": "{host} starts",
     "down": "{host} shuts down",
     "LOOKING": "{host} has no {leader}",
@@ -205,7 +207,12 @@ class Wording:
         doubt = f"This may be incomplete: we do not understand {plural(unclear, 'line')} about a {self._words.leader}."
         failed = sum(total.count for total in self._incident.symptoms if total.first.kind == "failover-failed")
         wins = f"{plural(failed, 'failover')} failed." if failed else wins
-        return visible(" ".join(filter(None, [self._losses(), wins, doubt if unclear else ""])))
+        return visible(" ".join(filter(None, [self._losses(), wins, doubt if unclear else "", self.placeholders()])))
+
+    def placeholders(self) -> str:
+        """A sentence on the addresses that never led; empty if there are none."""
+        addresses = join_with_and(self._incident.placeholders[:3])
+        return visible(f"{addresses} never answered, and then the configuration was changed." if addresses else "")
 
     def _losses(self) -> str:
         gaps = [gap for gap in self._incident.gaps if gap.old_leader and not (gap.is_routine or gap.is_partial)]
@@ -243,7 +250,7 @@ class Wording:
 
     def cause(self, gap: Gap) -> str:
         """Why there was no leader, and what kept the gap open."""
-        return visible(" ".join(self._cause(gap)))
+        return visible(" ".join([*self._cause(gap), *self._circumstances(gap)]))
 
     def _cause(self, gap: Gap) -> Iterator[str]:
         words, clue = self._words, next(iter(gap.clues), Clue("A server", 0, 0, ""))
@@ -254,6 +261,8 @@ class Wording:
             yield f"{clue.peer or clue.host} was removed as a member."
         elif gap.cause == "unknown" and gap.old_leader is None:
             yield f"The logs do not show who led before, or why {clue.host} had no {words.leader}."
+        elif gap.cause == "transferred" and gap.old_leader is None:
+            yield f"{clue.host} took part in a handover."
         elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
             yield f"{clue.host} heard from no {words.leader} in time."
         elif gap.cause == "unknown" and (clue.kind == "LEADING" or gap.began_unseen):
@@ -261,6 +270,11 @@ class Wording:
         else:
             fields = {"old": gap.old_leader or peer, "witness": clue.host, "peer": peer, "stall": _lasting(clue)}
             yield sentence(CAUSES[gap.cause].in_logs.format(epoch=words.epoch, **fields), self._hosts)
+
+    def _circumstances(self, gap: Gap) -> Iterator[str]:
+        suspects = [hint.peer or hint.peer_name or "" for hint in gap.hints if hint.kind == "peer-suspected"]
+        if any(suspects):
+            yield f"Gossip suspected that {join_with_and([*filter(None, suspects)])} had failed."
         if gap.down:
             yield f"{join_with_and(gap.down)} {'was' if len(gap.down) == 1 else 'were'} down."
         if gap.failed_elections and self._incident.is_about_primaries:
@@ -268,7 +282,7 @@ class Wording:
         elif gap.failed_elections:
             yield f"At least {plural(gap.failed_elections, 'election')} had no result."
         if gap.is_partial:
-            yield f"Only {join_with_and(gap.seen_by)} saw this; the others may have had a {words.leader}."
+            yield f"Only {join_with_and(gap.seen_by)} saw this; the others may have had a {self._words.leader}."
 
     def clue(self, clue: Clue, times: int = 1) -> str:
         """A clause such as "n3 stalls for 4.20 s".  A clue that stands for several has the longest duration."""

@@ -79,6 +79,7 @@ SymptomKind = Literal[
     "peer-timeout",
     "peer-unresolved",
     "peer-lost",
+    "peer-suspected",
     "peer-back",
     "leader-timeout",
     "lost-quorum",
@@ -101,7 +102,10 @@ SymptomKind = Literal[
     "led-before",
     "contact",
     "unclear",
+    "warning",
     "primary",
+    "primary-set",
+    "primary-seen",
     "primary-down",
     "primary-confirmed",
     "primary-back",
@@ -110,10 +114,14 @@ SymptomKind = Literal[
 ]
 
 
-PRIMARY_KINDS = ("primary", "primary-down", "primary-confirmed", "primary-back", "failover", "failover-failed")
+NAMING_KINDS = ("primary", "primary-set", "primary-seen")
+"""The symptoms that only name a primary, and are no trouble."""
+PRIMARY_KINDS = (*NAMING_KINDS, "primary-down", "primary-confirmed", "primary-back", "failover", "failover-failed")
 """The symptoms of a server that watches a primary.  Their `peer` is its address, and their order tells its story."""
 STORES = {"client-go": "kubernetes"}
 """By log format, the store with which a guess is run.  The user has to give the candidate, so there is no plan."""
+HINT_KINDS = ("peer-suspected", "warning")
+"""The symptoms that are shown beside a gap, but decide neither its cause nor a guess."""
 CLOSED_KINDS = ("peer-closed", "peer-refused")
 """The symptoms of a peer whose process is gone while its host still answers."""
 QUIET_NS = 70_000_000_000

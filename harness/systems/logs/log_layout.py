@@ -98,6 +98,8 @@ _SHAPES = {
     "log4j": rf"({_BEFORE_LEVEL})\[? ?({_WORD})\b(?: ?\])?({_AFTER_LEVEL})",
     "mongodb": r"()([FEWID]|D\d) +((?:[A-Z_]+|-) +\[[^\]]{1,200}\] )",
     "text": r"()\[(debug|info|notice|warn(?:ing)?|error|critical)\]() ",
+    "pasted zap": r"(?:(?<=  )|(?=\w+  |\w+ (?:\S+ )?\S+\.go:\d))() *+(?i:(debug|info|warn|error|d?panic|fatal)) ++"
+    r"((?:(?:\S+ )?\S+\.go:\d+ ++|[^\s{]+  ++(?!\{)){0,2})",  # its tabs have become blanks
 }
 """What follows the time.  The groups are the context before the level, the level, and the context after it."""
 _SHAPE_NAMES = tuple(_SHAPES)
@@ -193,7 +195,7 @@ def _shaped(line: str, time: Timestamp | None, start: int) -> Record | None:
         record.layout = name
         if name == "log4j" and not before and line.endswith((")", "]")):
             _take_trailing_logger(record, match.start(last))
-        elif name == "zap":
+        elif name.endswith("zap"):
             _take_trailing_fields(record)
         return record
     return None
@@ -207,9 +209,9 @@ def _take_trailing_logger(record: Record, start: int) -> None:
 
 
 def _take_trailing_fields(record: Record) -> None:
-    text, tab, rest = record.message.partition("\t{")
-    if tab:
-        record.message, record.fields = text, json_fields("{" + rest)[0]
+    text, separator, rest = record.message.partition("\t{" if record.layout == "zap" else ' {"')
+    if separator:
+        record.message, record.fields = text, json_fields(separator[1:] + rest)[0]
 
 
 def json_fields(line: str) -> tuple[dict[str, Any], bool]:

@@ -84,7 +84,7 @@ Report = ServerReport | Symptom | log_formats.ServerNames
 _STATE_KEYS = (*ROLE_KEYS, "epoch", "votes")
 _NOTE_KEYS = ("alias", "writer", "cluster", "version", "group", "started", "stopped", "hears", "error")
 _MARK_KEYS = ("remembers", "echoes", "misses")
-_ASIDES = ("led-before", "primary")
+_ASIDES = ("led-before", *log_formats.NAMING_KINDS)
 """Symptoms that only name a leader.  Of the other kinds, a line has only the first that matches."""
 _SERVER_PLACEHOLDER = re.compile(r"(?<!\$)\{(host|sid|index|address)\}")
 _CLUSTER_PLACEHOLDER = re.compile(r"(?<!\$)\{(first|count|peers|others|programs)\}")

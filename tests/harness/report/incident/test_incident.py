@@ -223,7 +223,11 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
     page = write_report(folder, verdict, folder / "report.html", "").read_text(encoding="utf-8")
     assert "<b>peer-closed" not in page
     page = re.sub(r"<(script|style).*?</\1>", "", page, flags=re.DOTALL)
-    for text in (onethrone("check", folder).expect(1 if forged else 2).stdout, run_markdown(folder, verdict), page):
+    for text in (
+        onethrone("check", folder, "-v").expect(1 if forged else 2).stdout,
+        run_markdown(folder, verdict),
+        page,
+    ):
         for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "There is no log of a"):
             assert fact in text
         assert "7 of 9 lines understood" in text
