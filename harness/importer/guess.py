@@ -208,6 +208,10 @@ class _Logs:
                     LoggedEvent(at_s, "removed", line=line)
                 )
                 return
+            if value["kind"] == "primary-set":
+                is_placeholder = value.get("peer_name", "").replace(" ", ":") in self._incident.placeholders
+                self._own[host].append(LoggedEvent(at_s, "placeholder" if is_placeholder else "primary"))
+                return
             placeholders = (address.rpartition(":")[0] for address in self._incident.placeholders)
             if value["kind"] == "peer-unresolved" and value.get("peer_name") not in placeholders:
                 self._lookups.append(LoggedEvent(at_s, "peer-unresolved", peer, line))
@@ -330,15 +334,17 @@ class _Logs:
     def _restarts(self, host: str) -> Iterator[Absence]:
         events = self._own[host]
         stop: LoggedEvent | None = None
-        version = ""
+        version, is_misconfigured = "", False
         for index, event in enumerate(events):
-            if event.kind == "stopped":
+            if event.kind == "placeholder":
+                is_misconfigured = True  # the next start only brings the right address
+            elif event.kind == "stopped":
                 stop = stop or event
             elif event.kind == "started":
-                if index or self._was_missed(host, event.at_s):
+                if not is_misconfigured and (index or self._was_missed(host, event.at_s)):
                     last = events[index - 1] if index else LoggedEvent(0.0, "unlogged")
                     yield self._restart(host, stop, last, events[index : index + 20], version)
-                stop, version = None, event.detail or version
+                stop, version, is_misconfigured = None, event.detail or version, False
         if stop:
             yield Absence(host, stop.at_s, None, "stop", "shut down, and did not start again")
 

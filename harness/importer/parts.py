@@ -13,6 +13,7 @@ The rules:
 5.  Lines that a part repeats in order, as after `kubectl logs >> file`, are read once.
 6.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
 7.  If a server loses its role or its leader, the last warnings before that which no reader understood are kept.
+    So are the first ones while it has no leader.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
 they wait until "Starting quorum peer, myid=2".
@@ -79,7 +80,9 @@ STEPS_MAX = 8
 WARNINGS_MAX, WARNING_NS = 2, 30 * SECOND_NS
 """Maximum number of the warnings of rule 7, and their maximum age."""
 
-_ALARM = re.compile(r"suspect|\bfail|time[d ]*out\b(?![=:])|unreachable|refused|is down|\blost\b", re.IGNORECASE)
+_ALARM = re.compile(
+    r"suspect|\bfail|time[d ]*out\b(?![=:])|unreachable|refused|exceeds|is down|\blost\b", re.IGNORECASE
+)
 _TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d")
 
 
@@ -184,6 +187,7 @@ class LogPart:
         self._state: StateReport | None = None
         self._warnings: deque[tuple[int, str, str]] = deque(maxlen=WARNINGS_MAX)
         """The time, the message and the line of each."""
+        self._gap_warnings: set[str] = set()
         self._start = -1
         """The offset of its last start."""
         self._own_kinds: set[str] = set()
@@ -211,7 +215,7 @@ class LogPart:
             outcome = UNDERSTOOD if reports or self.log_format.recognizes(record) else UNRELATED
             if not reports and record.level != "debug" and self._signs.is_contradicted(record.message):
                 reports, outcome = [Symptom(at, "unclear", record.line[:LINE_MAX])], UNCLEAR
-            self._note_warning(record, reports, outcome)
+            self._note_warning(record, at, reports, outcome)
             for report in sorted(reports, key=lambda report: isinstance(report, Symptom) and report.kind == "contact"):
                 if isinstance(report, UnreadableLine):
                     outcome = UNREADABLE
@@ -231,17 +235,21 @@ class LogPart:
         trouble = trouble_in(record, at)
         return [trouble] if trouble and trouble.kind not in kinds | self._own_kinds else []
 
-    def _note_warning(self, record: Record, reports: Sequence[object], outcome: str) -> None:
+    def _note_warning(self, record: Record, at: HostTime, reports: Sequence[object], outcome: str) -> None:
         """Rule 7.  Of lines that differ only in their numbers, the last one stays."""
         is_known = any(isinstance(report, Symptom | StateReport) for report in reports)
-        is_over = self._state is not None and self._state.role == "LOOKING"
-        if is_known or is_over or record.level == "debug" or not self.log_format.standing_leader:
+        if is_known or record.level == "debug" or not self.log_format.standing_leader:
             return
         if record.level in ("warn", "error") or (outcome == UNDERSTOOD and _ALARM.search(record.message, 0, LINE_MAX)):
             message = without_numbers(record.message[:LINE_MAX])
-            if self._warnings and self._warnings[-1][1] == message:
-                self._warnings.pop()
-            self._warnings.append((self.last, message, record.line[:LINE_MAX]))
+            line = record.line[:LINE_MAX]
+            if self._state is None or self._state.role != "LOOKING":
+                if self._warnings and self._warnings[-1][1] == message:
+                    self._warnings.pop()
+                self._warnings.append((self.last, message, line))
+            elif message not in self._gap_warnings and len(self._gap_warnings) < WARNINGS_MAX:
+                self._gap_warnings.add(message)
+                self._add(at, at, "symptom", {"kind": "warning", "line": line})
 
     def _is_repeated(self, record: Record, at_ns: int) -> bool:
         """Whether the log has gone back to a line that it had before, and not yet passed the last one."""
@@ -363,7 +371,9 @@ class LogPart:
     def _add_warnings(self, state: StateReport, at: HostTime) -> None:
         """Rule 7.  They get the time of this state, because events stay in order."""
         before = self._state
-        if state.role == "LOOKING" or (before.role != state.role if before else state.role == "LEADING"):
+        if state.role != "LOOKING":
+            self._gap_warnings.clear()
+        if (before.role, before.leader) != (state.role, state.leader) if before else state.role != "FOLLOWING":
             for logged_ns, _, line in self._warnings:
                 if self.last - logged_ns <= WARNING_NS and not self.is_starting:
                     self._add(state.at, at, "symptom", {"kind": "warning", "line": line})

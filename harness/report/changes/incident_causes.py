@@ -318,10 +318,11 @@ class Signs:
     def add_hints(self, gap: Gap) -> None:
         """Adds the troubles that the gap's clues leave out.  Gossip may be slower than the election."""
         end = min(gap.until, gap.since + NEAR_NS)
+        ends = {"peer-suspected": end + NEAR_NS, "warning": gap.until}
         signs = [
             clue
             for clue in self.around(Gap(gap.since - 2 * NEAR_NS, end, None, group=gap.group))
-            if clue.kind in _HINTS and clue.time <= end + (NEAR_NS if clue.kind == "peer-suspected" else 0)
+            if clue.kind in _HINTS and clue.time <= ends.get(clue.kind, end)
             if clue.kind != "warning" or gap.cause in _OWN
             if not (clue.kind == "removed" and clue.peer_name)  # a start replays old ones
         ]

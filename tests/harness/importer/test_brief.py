@@ -247,3 +247,8 @@ def test_rabbitmq_s_lost_node_is_the_cause(tmp_path: Path) -> None:
         f"10:01 {QUEUE} candidate -> leader in term: 5 machine version: 1",
     ]
     assert [gap.cause for gap in imported(tmp_path, b=log("plain", *lines)).incident.gaps] == ["disconnected"]
+
+
+def test_a_reason_that_keeps_a_gap_open_is_shown(tmp_path: Path) -> None:
+    lines = "00:00 INFO: Lock owner: None; I am b", "00:40 INFO: My wal position exceeds maximum replication lag"
+    assert "replication lag" in imported(tmp_path, b=log("python", *lines)).text
