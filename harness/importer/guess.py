@@ -212,7 +212,7 @@ class _Logs:
                 is_placeholder = value.get("peer_name", "").replace(" ", ":") in self._incident.placeholders
                 self._own[host].append(LoggedEvent(at_s, "placeholder" if is_placeholder else "primary"))
                 return
-            placeholders = (address.rpartition(":")[0] for address in self._incident.placeholders)
+            placeholders = [address.rpartition(":")[0] for address in self._incident.placeholders]
             if value["kind"] == "peer-unresolved" and value.get("peer_name") not in placeholders:
                 self._lookups.append(LoggedEvent(at_s, "peer-unresolved", peer, line))
             self._own[host].append(LoggedEvent(at_s, value["kind"], value.get("duration_s"), line))

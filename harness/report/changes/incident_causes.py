@@ -86,8 +86,8 @@ ROOTS: dict[str, tuple[Cause, tuple[str, ...]]] = {
     "resigns": ("resigned", ("resigned",)),
 }
 """By symptom, the most telling first: the cause that it shows, and the ways to fall that it can explain."""
-_HINTS = (*ROOTS, "stall", "store-denied", *_OF_ONE_STORE, "transfer", "peer-suspected")
-_HINTS += (*CLOSED_KINDS, "peer-timeout", "peer-lost", "leader-timeout", "warning")
+_HINTS = [*ROOTS, "stall", "store-denied", *_OF_ONE_STORE, "transfer", "peer-suspected"]
+_HINTS += [*CLOSED_KINDS, "peer-timeout", "peer-lost", "leader-timeout", "warning"]
 """The symptoms that may be hints, the most telling first."""
 
 

@@ -25,8 +25,9 @@ BRIEF_MAX = 3
 """Maximum number of leaders, of further gaps, and of lines of proof in the brief text."""
 NO_GUESS = "No fault is guessed: no line shows one that Onethrone can inject."
 NEVER_VALID = "Logs do not say which faults were active, so they never prove a cluster valid."
-_SERIOUS = ("disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved")
-_SERIOUS += ("store-denied", "failover-failed")
+_SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
+_SERIOUS |= {"store-denied", "failover-failed"}
+"""The symptoms that the brief text shows even if no gap is near."""
 
 
 def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str:
