@@ -24,7 +24,6 @@ ROWS_MAX = 16
 BRIEF_MAX = 3
 """Maximum number of leaders, of further gaps, and of lines of proof in the brief text."""
 NO_GUESS = "No fault is guessed: no line shows one that Onethrone can inject."
-NEVER_VALID = "Logs do not say which faults were active, so they never prove a cluster valid."
 _SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
 _SERIOUS |= {"store-denied", "failover-failed"}
 """The symptoms that the brief text shows even if no gap is near."""
@@ -37,13 +36,15 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
     gap, report, is_invalid = notable_gap(view.incident), report_path(path), verdict.valid is False
     gap = gap if gap and not (gap.is_routine and gap.new_leader) else None
     files = plural(sum(bool(file.servers) for file in view.files), "file")
+    doubt = _main_doubt(view, verdict)
     rows = {
         "Proof": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
         "Cause": [*_cause_lines(gap, view)] if gap else [],
         "Also": [*_other_lines(gap, view)],
         "Leaders": [_leaders(view)] if view.incident.leaders else [],
         "Read": [f"{files} of {view.system}, {view.span}"],
-        "Doubt": [_main_doubt(view, verdict)],
+        "Doubt": [doubt] if is_invalid and doubt else [],
+        "Unknown": [] if is_invalid else [f"Logs never prove a cluster valid. {doubt}".strip()],
         "Report": [str(report)] if report.is_file() else [],
         "Next": [steps_after_import(path)[0].command],
     }
@@ -99,7 +100,7 @@ def _main_doubt(view: IncidentView, verdict: Verdict) -> str:
     problems += [f"{file.path}: {note}" for file in files if file.servers for note in file.notes]
     are_times_unsure = any(file.year == "assumed" for file in files) or any(clock.steps for clock in clocks)
     problems += [*view.assumptions, view.unlogged] if are_times_unsure else [view.unlogged, *view.assumptions]
-    first, *rest = [*filter(None, problems)] or [NEVER_VALID]
+    first, *rest = [*filter(None, problems)] or [""]
     return visible(f"{first} (-v has more)" if rest else first)
 
 
