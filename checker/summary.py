@@ -297,7 +297,7 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
     """The unknown verdict of a history without known faults.  `result` is that of `unique-leader`."""
     epochs = result.stats.get("epochs", 0)
     if not (result.judged and epochs):
-        finding = f"no {words.leader} in the logs names its own {words.epoch}, so nothing was judged"
+        finding = f"no {words.leader} in the logs has a verifiable {words.epoch}, so nothing was judged"
     elif result.valid is True:
         finding = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
     else:
