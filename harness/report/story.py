@@ -109,6 +109,8 @@ def tell(record: RunRecord, violation: Violation) -> Story:
     cause = _with_change(cause, record.timeline.roster)
     if cause.scope:
         cause = circumstances.add_to(cause, cause.scope, group, violation)
+    elif record.is_shrunk:
+        cause = leases.with_every_fault(cause, record.timeline)
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
     lines = [*cause.lines, *(StoryLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
     return story_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)

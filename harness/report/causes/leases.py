@@ -51,6 +51,8 @@ from onethrone.nemesis.formatting import join_names
 
 REPEATS_MIN = 3
 """Minimum number of times for an error that a candidate *keeps* reporting."""
+EVENTS_MIN = 4
+"""The number of a story's first lines that no further fault pushes out."""
 
 _EXCUSED: dict[str, tuple[Effect, ...]] = {
     "paused": ("paused",),
@@ -97,7 +99,7 @@ def _old_holder(
     if has_stopped:
         why, events = _began_again(timeline, disruptions, holder, span, first, faults)
     elif began_together(timeline, old, first):
-        why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act at almost the same time"
+        why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act {duration(first.since - old.since)} apart"
         events = [_first_act_line(old), _first_act_line(first)]
     elif former := _former_leadership(timeline, old, first, faults):
         faults = _faults(timeline, disruptions, former, old)
@@ -320,6 +322,16 @@ def _faults(
     return _on_store(disruptions, new.host, recent, new.since) or (own if has_failed else expired or own)
 
 
+def with_every_fault(story: Diagnosis, timeline: Timeline) -> Diagnosis:
+    """The story of a shrunk run, with the faults that it lacks.  They push out its less important lines."""
+    lines = list(filter(None, story.lines))
+    named = {line.fault for line in lines[:EVENTS_MIN]}
+    faults = (fault for fault in timeline.faults.values() if fault.happened and fault.took_effect <= story.moment[1])
+    own = {line.fault: line for line in reversed(lines)}
+    missing = [own.get(fault.id) or _fault_line(fault, None) for fault in faults if fault.id not in named]
+    return story._replace(lines=[*lines[:EVENTS_MIN], *missing, *lines[EVENTS_MIN:]])
+
+
 def _on_store(disruptions: Disruptions, host: str, since: int, until: int) -> list[Disruption]:
     """The last fault on the store's processes or disks in this time, if there is one."""
     faults = disruptions.on_store(since, until)
@@ -393,7 +405,7 @@ def _after(timeline: Timeline, faults: Sequence[Disruption], subject: str = "") 
     return f"after {event}, {'it' if is_own and subject == first.host else subject}"
 
 
-def _fault_line(fault: InjectedFault, host: str, detail: str = "") -> StoryLine:
+def _fault_line(fault: InjectedFault, host: str | None, detail: str = "") -> StoryLine:
     host = subjects(fault)[0] if len(subjects(fault)) == 1 else host
     return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id)
 

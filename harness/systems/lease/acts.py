@@ -46,6 +46,8 @@ _WARNING = re.compile(
     r"""(?:\b(?:WARN|WARNING|ERROR|FATAL|CRITICAL)\b|level["=: ]+(?:warn|error|fatal)\w*|^[WEF]\d{4} .*?\])\W*(\w.*)"""
 )
 """The message after a level, in plain logs, logfmt, JSON and klog."""
+_FIELDS = [re.compile(rf'\b{key}"?[=:] ?"((?:[^"\\]|\\.)+)"') for key in ("err(?:or)?", "(?:msg|message)")]
+"""The fields of a structured line that are worth quoting, the best first."""
 
 _POSIX_CLASSES = {
     "alnum": "0-9A-Za-z",
@@ -155,7 +157,8 @@ class CandidateLogParser:
             if message := self._error_in(plain(line)):
                 yield from self._errors.report(WHEN_READ, signature_of(message), plain(line))
             elif not self._in_traceback and (warning := _WARNING.search(plain(line), 0, LINE_MAX)):
-                for report in self._warnings.report(WHEN_READ, signature_of(warning[1]), warning[1]):
+                text = next((field[1] for key in _FIELDS if (field := key.search(warning[1]))), warning[1])
+                for report in self._warnings.report(WHEN_READ, signature_of(text), text):
                     yield CandidateReport(WHEN_READ, "symptom", {"kind": "warning", "line": report.line})
             return
         try:

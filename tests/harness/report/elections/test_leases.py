@@ -12,11 +12,12 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
+from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.report.outputs.page import render
-from onethrone.harness.report.story import Story
+from onethrone.harness.report.story import Story, tell
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.random_leases import LeaseRun
@@ -189,6 +190,13 @@ def test_candidates_that_never_acted_together_are_not_said_to(tmp_path: Path) ->
     assert story.why.endswith("began again with its old token 1, although n3 had taken over.")
 
 
+@pytest.mark.parametrize(("is_shrunk", "faults"), [(False, ["f1"]), (True, ["f1", "f2"])])
+def test_a_shrunk_run_names_every_fault(tmp_path: Path, is_shrunk: bool, faults: list[str]) -> None:
+    folder = scripts.overlap().pause("n4", 6, 7).write(tmp_path)
+    verdict = check(folder)
+    assert tell(RunRecord.of(read(folder), verdict.violations, is_shrunk), verdict.violations[0]).faults == faults
+
+
 def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
     assert "nobody acted for 50.00 s" in opening(scripts.no_takeover(), tmp_path).why
     assert "No candidate took over for 50.00 s" in check(tmp_path).headline
@@ -227,7 +235,7 @@ def stale_for_good() -> Script:
         (Script().acts("n2", 3, 20).cut("n2", 20, 90).pause("n1", 5, 12), "n2 was cut off", ["f1", "f2"]),
         (Script().acts("n2", 3, 20).pause("n2", 20, 90), "After n2 was paused, nobody acted", ["f1"]),
         (scripts.without_store(), "After n2 was cut off from the other candidates", ["f1"]),
-        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "began to act at almost the same time", []),
+        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "began to act 100 ms apart", []),
         (
             Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
             "After the kill of n1 (the store), n3 acted with token 1, which is lower than n2's earlier 7",

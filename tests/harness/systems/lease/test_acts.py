@@ -260,7 +260,8 @@ def test_exceptions_are_errors_without_a_pattern() -> None:
     ("line", "message"),
     [
         ("2026-01-02 03:04:05,678 WARNING redis: timeout", "redis: timeout"),
-        ('time=1 level=error msg="no lease"', 'msg="no lease"'),
+        ('time=1 level=error msg="no lease"', "no lease"),
+        ('{"level":"warn","ts":1,"msg":"retrying","error":"deadline exceeded"}', "deadline exceeded"),
         ("E0102 03:04:05.678 1 leaderelection.go:332] cannot renew", "cannot renew"),
         ("INFO finished without an error today", None),
     ],
