@@ -349,7 +349,7 @@ PROMISE = Promise(
         "limits": "overlaps that no lease can prevent",
         "longest_limit_s": "the longest of those",
     },
-    condition="two candidates act",
+    condition="two leaderships overlap",
     held=_held,
     unharmed=lambda summary: "" if summary.limits else "No two candidates acted at once.",
     remark=lambda summary: f"{_describe_limits(summary)} {_describe_slow_pace(summary)}".strip(),

@@ -99,7 +99,8 @@ def _old_holder(
     if has_stopped:
         why, events = _began_again(timeline, disruptions, holder, span, first, faults)
     elif began_together(timeline, old, first):
-        why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act {duration(first.since - old.since)} apart"
+        gap = duration(first.since - old.since)
+        why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act {gap} apart"
         events = [_first_act_line(old), _first_act_line(first)]
     elif former := _former_leadership(timeline, old, first, faults):
         faults = _faults(timeline, disruptions, former, old)
