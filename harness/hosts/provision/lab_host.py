@@ -155,4 +155,8 @@ def _mount_host(host_dir: str) -> None:
     linux.mount("/dev/pts/ptmx", "/dev/ptmx", None, linux.MS_BIND)
     linux.mount("proc", "/proc", "proc", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
     # /sys/class/net is to show the host's interfaces, not the machine's.
-    linux.mount("sysfs", "/sys", "sysfs", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
+    flags = linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC
+    try:
+        linux.mount("sysfs", "/sys", "sysfs", flags)
+    except OSError:  # in a rootless container, the kernel allows no more than the container's own /sys does
+        linux.mount("sysfs", "/sys", "sysfs", flags | linux.MS_RDONLY)

@@ -242,6 +242,16 @@ def test_kinds_that_are_asked_for_and_that_a_host_cannot_do_are_refused_with_its
     assert "n1" not in str(refused.value)
 
 
+def test_a_run_names_the_usual_kinds_that_its_hosts_rule_out() -> None:
+    plan = Plan(hosts=HostsPlan(make="lab:3"))
+    system, ensemble = system_of(plan), ensemble_of(plan)
+    capabilities = run_schedule.perfect_capabilities(ensemble.nodes, system)
+    assert run_schedule.lost_on_hosts(plan, system, ensemble, capabilities) == []
+    capabilities["n2"] |= {"numgen": "no numgen", "dup": "no numgen", "vdso": "not x86-64"}
+    lines = run_schedule.lost_on_hosts(plan, system, ensemble, capabilities)
+    assert sorted(lines) == ["the fault clock: not x86-64", "the faults loss and duplicate: no numgen"]
+
+
 def test_permission_to_set_clocks_is_for_the_hosts_of_its_plan_alone(
     planned: Callable[..., Plan], tmp_path: Path
 ) -> None:
