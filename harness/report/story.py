@@ -2,7 +2,7 @@
 
     n1 took over, and writes from n2's time as leader are lost. n2 and n3 had restarted without their term.
       26.252 s  n1 is killed (until 34.210 s).
-      26.376 s  n2, the leader, acknowledges a write that will be lost; more are lost until 28.101 s.
+      26.376 s  n2, the leader, acknowledges a write that will be lost (and more, until 28.101 s).
       28.239 s  n1, n2 and n3 are killed (until 29.730 s).
       38.771 s  n1 becomes the leader of term 3.
       63.732 s  The final read on n1 lacks 35 writes.

@@ -7,9 +7,9 @@ events, and claims no cause.  If there are too many, it prefers them in this ord
 2.  One that was in force when the harm began or ended, or that ended a leadership (`changes.losses`).
 3.  Any other, the nearest to the harm first.
 
-A fault that only slows things down is *mild*.  It is left out if there is another, unless the checker names it, or it
-hit the disk of a server that went down meanwhile.  If there is no other, the last ones before the scope are shown too.
-In a run that `shrink` made, every fault counts.
+A fault that only slows things down is *mild*, unless the checker names it, or it hit the disk of a server that went
+down meanwhile.  Mild faults are only counted if there is another.  If there is none, the last other ones before the
+scope are shown too.  In a run that `shrink` made, every fault belongs to the story.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from onethrone.harness.report.causes.lines import (
 from onethrone.harness.report.causes.record import SLACK_NS, Error, Group, Regression
 from onethrone.harness.report.changes.losses import LossFinder
 from onethrone.harness.report.fault_index import is_graceful
-from onethrone.harness.report.faults import affected_hosts, fault_noun
+from onethrone.harness.report.faults import affected_hosts, fault_noun, style
 from onethrone.harness.report.formatting import as_dict, timestamp
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
@@ -55,11 +55,11 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
     """The proof with its circumstances, cut to `LINES_MAX` lines."""
     regressions = group.regressions(scope.since, scope.until + SLACK_NS) if violation.since is None else []
     regressions = [each for each in regressions if scope.hosts[1:] or each.after.host in scope.hosts]
-    faults = _ranked(group, violation, proof.moment, scope, regressions)
-    is_calm = not faults and group.run.faults_known and bool(scope.hosts)
-    if all(_is_mild(group, fault) and fault.id not in _named(violation) for fault in faults):
-        before = _ranked(group, violation, proof.moment, scope._replace(since=group.unrest_before(scope.since)), [])
-        faults += [fault for fault in before if fault not in faults and not _is_mild(group, fault)][:EARLIER_MAX]
+    faults, mild = _ranked(group, violation, proof.moment, scope, regressions)
+    is_calm = not (faults or mild) and group.run.faults_known and bool(scope.hosts)
+    if not faults:
+        before, _ = _ranked(group, violation, proof.moment, scope._replace(since=group.unrest_before(scope.since)), [])
+        faults, mild = [*mild, *before[:EARLIER_MAX]], []
     alike: defaultdict[str, list[InjectedFault]] = defaultdict(list)
     for fault in faults:
         alike[fault_clause(fault) + fault.kind].append(fault)
@@ -77,8 +77,7 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
     ]
     forgotten = "" if violation.promise in ("epochs", "stored", "votes") else _forgotten(group, regressions)
     sentences = [proof.why, forgotten, _repeated_error(group, violation, scope, faults)]
-    if hidden:
-        sentences.append(_not_shown([fault for each in hidden for fault in each]))
+    sentences.append(_not_shown([*(fault for each in hidden for fault in each), *mild]))
     if is_calm:
         hosts = "these servers" if scope.hosts[1:] else scope.hosts[0]
         sentences.append(f"No fault hit {hosts} at the time{', only earlier' if faults else ''}")
@@ -91,8 +90,8 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
 
 def _ranked(
     group: Group, violation: Violation, moment: tuple[int, int], scope: Scope, regressions: Sequence[Regression]
-) -> list[InjectedFault]:
-    """The faults of the story, the most important first."""
+) -> tuple[list[InjectedFault], list[InjectedFault]]:
+    """The faults of a scope, the most important first: those that are not mild, and the others."""
     until, falls = group.timeline.until, set(_falls(group, scope))
     earlier = [one for one in group.timeline.faults.values() if one.happened and one.took_effect <= violation.time]
     named = _named(violation) | {
@@ -101,7 +100,8 @@ def _ranked(
     hits = [fault for fault in earlier if _hits(group, fault, scope) or fault.id in named]
     strong = [fault for fault in hits if fault.id in named or not _is_mild(group, fault)]
     strong += [fault for fault in earlier if fault.id in falls and fault not in strong and _is_on(group, fault, scope)]
-    chosen = earlier if group.record.is_shrunk else strong or [one for one in earlier if one.id in falls] + hits
+    strong = strong or [fault for fault in earlier if fault.id in falls]
+    chosen = earlier if group.record.is_shrunk else strong
 
     def rank(fault: InjectedFault) -> tuple[bool, int, bool, bool, int]:
         distance_ns = min(max(0, fault.took_effect - time, time - until(fault)) for time in moment)
@@ -109,7 +109,7 @@ def _ranked(
         keeps_data = fault.kind != "power-cut" and not fault.affected("data")
         return fault not in strong, tier, keeps_data, fault.id not in falls, distance_ns
 
-    return sorted({fault.id: fault for fault in chosen}.values(), key=rank)
+    return sorted(chosen, key=rank), sorted((fault for fault in hits if fault not in chosen), key=rank)
 
 
 def _named(violation: Violation) -> set[str]:
@@ -139,7 +139,7 @@ def _changes_members(fault: InjectedFault) -> bool:
 def _is_mild(group: Group, fault: InjectedFault) -> bool:
     if any(group.went_down(host, fault.took_effect, group.timeline.until(fault)) for host in fault.affected("disk")):
         return False
-    return bool(fault.effects) and all(_MILD.issuperset(effect) for effect in fault.effects)
+    return bool(fault.effects) and style(fault) != "cut" and all(_MILD.issuperset(effect) for effect in fault.effects)
 
 
 def _is_between(group: Group, fault: InjectedFault, regression: Regression) -> bool:
@@ -196,6 +196,8 @@ def _struck(group: Group, fault: InjectedFault) -> int:
 
 
 def _not_shown(faults: Sequence[InjectedFault]) -> str:
+    if not faults:
+        return ""
     nouns = [noun for noun, _ in Counter(map(fault_noun, faults)).most_common()]
     return f"Not shown: {plural(len(faults), 'more fault')} ({', '.join(nouns[:3])}{', ...' * (len(nouns) > 3)})"
 

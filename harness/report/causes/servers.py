@@ -201,4 +201,4 @@ def _exit(op: Op, host: str, role: str) -> tuple[list[StoryLine], str]:
     lines = [StoryLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]
     if quotes[1:]:
         lines.append(StoryLine(op.time, f"{host}'s last lines include {' and '.join(quotes[1:])}", op.index, host))
-    return lines, f"{who} {stopped.describe()}, although nothing had killed it or broken its disk"
+    return lines, f"{who} {stopped.describe()} by itself"

@@ -173,5 +173,5 @@ def not_caught_up(group: Group, violation: Violation, proof: list[Op]) -> Diagno
         else None,
     ]
     why = f"{host} rejoined, but did not serve what the others hold"
-    scope = Scope([host], group.unrest_before(served), min(since, served + group.run.detection_ns))
+    scope = Scope([host], group.unrest_before(served), since)
     return Diagnosis(why, lines, (served, until), scope=scope)

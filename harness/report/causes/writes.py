@@ -6,8 +6,12 @@ write was acknowledged that lasted.  The story is about that time.
 
 from __future__ import annotations
 
+from itertools import pairwise
+from typing import NamedTuple
+
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.replicas import POLL_NS
+from onethrone.checker.facts.values import as_ranges
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation, format_age
@@ -31,42 +35,72 @@ _OUTCOMES = {"ok": "acknowledges", "fail": "refuses", "info": "is sent", "invoke
 # ---- lost writes -----------------------------------------------------------------------------------------------------
 
 
+class _Loss(NamedTuple):
+    """Acknowledged writes in a row that one final read lacks."""
+
+    host: str
+    first: Op
+    last: Op
+    old: Leadership | None
+    """The leadership that took the first."""
+    new: Leadership | None
+    """The one that took the next write that lasted, if that is another."""
+    holders: list[str]
+    """The servers whose final read has some of them."""
+    since: int
+    until: int
+
+
 def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Committed values that a final read lacks."""
-    read, writes = proof[-1], group.record.writes
+    read = proof[-1]
     if read.f != "read-all":
         return None
-    host, listed = str(read.server), _listed(read)
-    acks = sorted((ops["ok"] for ops in writes.values() if "ok" in ops), key=lambda op: op.index)
-    lost = [ok for ok in acks if ok.value not in listed and ok.time < read.time]
-    # With a primary, the checker chooses the longest window.  And a data fault may explain the earliest losses.
-    lost = [ok for ok in lost if ok.value >= violation.numbers["first"]]
-    del lost[int(violation.numbers["lost"] - violation.numbers.get("only_read", 0)) :]
-    if not lost:
+    if (loss := _find_loss(group, violation, read)) is None:
         return _only_read(group, violation, proof)
+    host, scope = loss.host, _scope_of(group, loss, read)
+    snapshots = [op for op in group.record.snapshots if op.process == host and op.time >= loss.first.time]
+    lines = [
+        _first_loss(group, loss),
+        elected_line(group, loss.new) if loss.new else None,
+        *(StoryLine(op.time, f"{host} installs a snapshot", op.index, host) for op in snapshots[:1] if loss.holders),
+        StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
+    ]
+    why = ". ".join(filter(None, [_divergence(host, loss.holders), _succession(group, loss)]))
+    moment = loss.since, max(loss.until, loss.last.time)
+    return Diagnosis(why or "Acknowledged writes are missing at the end", lines, moment, scope.hosts, scope)
+
+
+def _find_loss(group: Group, violation: Violation, read: Op) -> _Loss | None:
+    """None if no lost write was acknowledged."""
+    listed, numbers = _listed(read), violation.numbers
+    acks = sorted((ops["ok"] for ops in group.record.writes.values() if "ok" in ops), key=lambda op: op.index)
+    # With a primary, the checker chooses the longest window.  And a data fault may explain the earliest losses.
+    lost = [ok for ok in acks if ok.value not in listed and ok.time < read.time and ok.value >= numbers["first"]]
+    del lost[int(numbers["lost"] - numbers.get("only_read", 0)) :]
+    if not lost:
+        return None
     first = lost[0]
     kept = next((ok for ok in acks if ok.value in listed and _sent(group, ok) > first.time and ok.server), None)
-    old = _leadership(group, first)
-    new = _leadership(group, kept) if kept else group.leading_at(read.time)
-    new = new if old is None or new is not old else None
-    last = _last_in_a_row(group, lost, kept)
-    since, until = _sent(group, first), max(first.time, new.since if new else kept.time if kept else last.time)
-    lines = [_first_loss(group, first, last, old), elected_line(group, new) if new else None]
-    snapshots = [op for op in group.record.snapshots if op.process == host and op.time >= first.time and not new]
-    lines += [StoryLine(op.time, f"{host} installs a snapshot", op.index, host) for op in snapshots[:1]]
-    lines += [StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host)]
-    leaders = [each.host for each in group.leaderships if since <= each.since <= until]
-    hosts = list(dict.fromkeys([*(each.host for each in (old, new) if each), *leaders])) or group.voters
-    holders = _holders(group, first.value)
-    why = _describe_loss(group, old, new, last)
-    if holders:
-        why = _divergence(host, holders) + (f". {why}" if old and new and new.host not in holders else "")
-    scope = Scope(hosts, since, until)
-    if new is None or new.host in holders:  # no new leader lacked them, so the server missed them, or lost them later
-        impacts = group.record.faults.during(since, until)
-        is_away = any(impact.keeps_from(peer, host) for impact in impacts for peer in hosts)
-        scope = Scope([host] if holders else group.voters, since, until if is_away else read.time)
-    return Diagnosis(why, lines, (since, max(until, last.time)), servers=scope.hosts, scope=scope)
+    old, new = _leadership(group, first), _leadership(group, kept) if kept else group.leading_at(read.time)
+    new, in_a_row = None if new is old else new, _in_a_row(group, lost, kept)
+    since, until = _sent(group, first), max(first.time, new.since if new else (kept or in_a_row[-1]).time)
+    if old and not any(old.since <= ok.time < first.time for ok in acks):  # the histories part where it took over
+        since = min(since, old.since)
+    holders = _holders(group, read, [ok.value for ok in in_a_row])
+    return _Loss(str(read.server), first, in_a_row[-1], old, new, holders, since, until)
+
+
+def _scope_of(group: Group, loss: _Loss, read: Op) -> Scope:
+    since, until = loss.since, loss.until
+    leaderships = [loss.old, loss.new, *(each for each in group.leaderships if since <= each.since <= until)]
+    leaders = list(dict.fromkeys(each.host for each in leaderships if each)) or group.voters
+    if loss.new and loss.new.host not in loss.holders:
+        return Scope(leaders, since, until)
+    # No new leader lacked the writes.  So the server missed them, or else it lost them at some later time.
+    impacts = group.record.faults.during(since, until)
+    was_away = any(impact.keeps_from(leader, loss.host) for impact in impacts for leader in leaders)
+    return Scope([loss.host] if loss.holders else group.voters, since, until if was_away else read.time)
 
 
 def _listed(read: Op) -> Intervals:
@@ -94,56 +128,56 @@ def _leadership(group: Group, ok: Op) -> Leadership | None:
     return group.leading_at(ok.time)
 
 
-def _last_in_a_row(group: Group, lost: list[Op], kept: Op | None) -> Op:
-    """The last lost write before a later one was kept, or before the losses paused."""
-    last = lost[0]
-    for ok in lost[1:]:
-        if kept and ok.time > kept.time and ok.time - last.time > 2 * group.run.client_timeout_ns:
-            break
-        last = ok
-    return last
+def _in_a_row(group: Group, lost: list[Op], kept: Op | None) -> list[Op]:
+    """The lost writes up to their first pause, after a later one was kept."""
+    for count, (before, ok) in enumerate(pairwise(lost), 1):
+        if kept and ok.time > kept.time and ok.time - before.time > 2 * group.run.client_timeout_ns:
+            return lost[:count]
+    return lost
 
 
-def _holders(group: Group, value: int) -> list[str]:
-    """The servers whose final read has a value."""
+def _holders(group: Group, read: Op, values: list[int]) -> list[str]:
+    """The other servers whose final read has some of these values, which `read` lacks."""
     recovery = max((phase.time for phase in group.timeline.phases if phase.phase == "everyone"), default=0)
-    reads = group.record.listings.items()
-    return sorted(host for host, read in reads if read.time >= recovery and value in _listed(read))
+    others = (
+        other for other in group.record.listings.values() if other.server != read.server and other.time >= recovery
+    )
+    return sorted(str(other.server) for other in others if _listed(other) & as_ranges(values))
 
 
 def _divergence(host: str, holders: list[str]) -> str:
-    return (
-        f"The servers diverged: {host} lacks writes that {join_names(holders)} still {'have' if holders[1:] else 'has'}"
-    )
+    have = "have" if holders[1:] else "has"
+    return f"The servers diverged: {host} lacks writes that {join_names(holders)} still {have}" if holders else ""
 
 
-def _first_loss(group: Group, first: Op, last: Op, old: Leadership | None) -> StoryLine:
-    host, write = first.server or "a server", "a write"
-    if old and old.host == first.server and group.leading_at(first.time, host):
-        host += f", the {group.words.leader},"
+def _first_loss(group: Group, loss: _Loss) -> StoryLine:
+    first, old = loss.first, loss.old
+    subject, write = first.server or "a server", "a write"
+    if old and old.host == first.server and group.leading_at(first.time, old.host):
+        subject += f", the {group.words.leader},"
     elif old and group.leading_at(first.time) is old:
-        host = f"While {old.host} leads, {host}"
+        subject = f"While {old.host} leads, {subject}"
     elif old and (sent := _sent(group, first)) < first.time - SLACK_NS:
         write += f" from {timestamp(sent)}"
-    text = f"{host} acknowledges {write} that will be lost"
-    text += "" if last is first else f", as will others up to {timestamp(last.time)}"
+    text = f"{subject} acknowledges {write} that {f'{loss.host} will lack' if loss.holders else 'will be lost'}"
+    text += "" if loss.last is first else f" (and more, until {timestamp(loss.last.time)})"
     return StoryLine(first.time, text, first.index, first.server)
 
 
-def _describe_loss(group: Group, old: Leadership | None, new: Leadership | None, last: Op) -> str:
-    if old is None or new is None:
-        return "Acknowledged writes are missing at the end"
+def _succession(group: Group, loss: _Loss) -> str:
+    """How the leader that took the writes relates to the one whose writes lasted."""
+    old, new, last = loss.old, loss.new, loss.last
+    if old is None or new is None or new.host in loss.holders:
+        return ""
+    fate = "" if loss.holders else f", and writes from {old.host}'s time as {group.words.leader} are lost"
     if old.host == new.host:
-        restart = " after a restart" if group.went_down(old.host, old.since, new.since) else ""
-        return f"{old.host} led again{restart}, and writes from its earlier time as {group.words.leader} are lost"
+        return f"{old.host} led again{' after a restart' * bool(group.went_down(old.host, old.since, new.since))}{fate}"
     if old.since > new.since:
         return f"{old.host} took over from {new.host}, but it is {new.host}'s writes that lasted"
-    if last.server == old.host and _sent(group, last) > new.since:
-        stance = persistence(group, old.host, new, last.time)
-        return (
-            f"{old.host} {f'{stance}, and ' if stance else ''}went on acknowledging writes after {new.host} took over"
-        )
-    return f"{new.host} took over, and writes from {old.host}'s time as {group.words.leader} are lost"
+    stance = persistence(group, old.host, new, last.time)
+    if stance and last.server == old.host and _sent(group, last) > new.since:
+        return f"{old.host} {stance}, and went on acknowledging writes after {new.host} took over"
+    return f"{new.host} took over{fate}" if fate else ""
 
 
 def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
@@ -158,7 +192,7 @@ def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     ]
     until = later.since if later else seen.time
     why = f"{seen.server} let a client read a write that was never acknowledged, and that {host} lacks at the end"
-    if holders := _holders(group, int(violation.numbers["first"])):
+    if holders := _holders(group, read, [int(violation.numbers["first"])]):
         why = f"{_divergence(host, holders)}. They were never acknowledged"
     return Diagnosis(why, lines, (write.time, until), scope=Scope(group.voters, write.time, until))
 

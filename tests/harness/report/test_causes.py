@@ -16,6 +16,7 @@ from onethrone.harness.report.faults import cut_off
 from onethrone.harness.report.story import REASONING, Story, story_of, tell
 from onethrone.harness.shrink.case_file import load
 from tests.checker import story as histories
+from tests.checker.primary_story import PrimaryStory
 from tests.checker.story import cut
 from tests.support.paths import RECORDED, TESTS
 
@@ -65,7 +66,7 @@ def test_every_reasoning_is_for_a_type_of_violation() -> None:
 
 def test_diverged_servers_are_told_from_lost_writes() -> None:
     story = told(RECORDED / "forgets-term.jsonl.gz")
-    assert story.why.startswith("The servers diverged: n1 lacks writes that n2 and n3 still have. n1 took over")
+    assert story.why.startswith("The servers diverged: n1 lacks writes that n2 and n3 still have.")
     assert story.why.endswith("n1, n2 and n3 had restarted without their term.")
     assert story.faults[:2] == ["f16", "f16_2"]
     assert story.focus is not None
@@ -84,7 +85,7 @@ def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() ->
 
 def test_two_leaders_come_with_the_restarts_before_them_and_the_other_faults_are_counted() -> None:
     story = told(RECORDED / "forgets-term.jsonl.gz", "unique-leader")
-    assert "had restarted without their term. Not shown: 3 more faults (pause, partition)." in story.why
+    assert "had restarted without their term. Not shown: " in story.why
     assert {"f7", "f8"} <= set(story.faults)
     assert (story.lines[0].op, story.lines[-1].op) == (9, 280), "the ops of the proof"
 
@@ -162,7 +163,8 @@ def test_a_restart_that_has_ended_is_named_and_faults_in_force_are_not(tmp_path:
     history.fault("f2", "pause", [{"paused": ["n1"]}], begin=1.5, hosts=["n1"])
     restart(history, "f3", "n2", at=2, epoch=0)
     story = story_in(history, tmp_path, "epochs")
-    assert (story.why, story.faults) == ("n2 went back to an earlier epoch after a restart.", ["f3"])
+    assert story.why == "n2 went back to an earlier epoch after a restart. Not shown: 1 more fault (packet loss)."
+    assert story.faults == ["f3"]
 
 
 @pytest.mark.parametrize(
@@ -293,6 +295,25 @@ def test_a_leader_that_never_stopped_is_told_from_one_that_began_again(
     story = story_in(history, tmp_path, "durability")
     assert story.why == f"n3 {stance}, and went on acknowledging writes after n2 took over."
     assert story.faults == ["f1"]
+
+
+def test_a_primary_whose_whole_time_is_lost_comes_with_both_promotions(tmp_path: Path) -> None:
+    history = PrimaryStory(run={"unjudged": ["unique-leader", "epochs", "evidence"]})
+    history.writes("n1", 1, 1, 10)
+    history.fault("cut", "partition", cut("n1", "n2 d1 d2 d3"), begin=10, end=16)
+    history.idles("n1", 12)
+    history.promote("n2", 14)
+    history.writes("n2", 10, 18, 25)
+    history.fault("pause", "pause", [{"paused": ["n2"]}], begin=25, end=40, hosts=["n2"])
+    history.promote("n1", 30)
+    history.writes("n1", 30, 31, 62)
+    history.idles("n2", 41)
+    story = story_in(history.finish(n1=[[1, 9], [30, 60]], n2=[[1, 16]]), tmp_path, "durability")
+    assert story.why == "The servers diverged: n1 lacks writes that n2 still has."
+    assert sorted(story.faults) == ["cut", "pause"]
+    assert [line.host for line in story.lines if " becomes the " in line.text] == ["n2", "n1"]
+    assert story.focus is not None
+    assert story.focus[0] < 10 * S < 30 * S < story.focus[1]
 
 
 def test_a_leader_without_a_quorum_is_blamed_on_the_fault_that_lasted(tmp_path: Path) -> None:

@@ -75,7 +75,7 @@ def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkRe
     assert (shrunk.folder / "story.txt").read_text(encoding="utf-8").strip() == shrunk.story
     opening, *lines = shrunk.story.splitlines()
     assert opening.startswith(check(shrunk.folder).damage[0].text)
-    assert 1 < len(lines) <= 5
+    assert 1 < len(lines) <= 6
 
 
 def test_the_emitted_test_says_how_to_install_onethrone_and_imports_only_its_public_module(
