@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from onethrone.checker import catalog
@@ -69,13 +69,6 @@ class DamageRate(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.title} in {describe_rates(self.rates)}."
-
-    def among(self, failed: int) -> str:
-        """The sentence that follows one about `failed` failing runs."""
-        runs = sum(rate.failed for rate in self.rates)
-        share = "each" if runs == failed else f"{runs:,}"
-        of = "them" if len(self.rates) == 1 or runs == failed else f"those {failed:,}"
-        return f"{self.title}." if failed == 1 else f"{self.title} in {share} of {of}."
 
 
 class SystemFailure(NamedTuple):
@@ -350,15 +343,28 @@ def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunCounts]:
     return {name: totals.of(name) for name in dict.fromkeys(targets)}
 
 
+def worst_damage(of_system: Sequence[SystemFailure], speedup: float | None = None) -> tuple[str, int]:
+    """The title of the worst damage, and its runs in all these failures; at one speed, or at all."""
+    rates = [
+        (each, rate.failed)
+        for failure in of_system
+        for each in failure.damage
+        for rate in each.rates
+        if rate.failed and speedup in (None, rate.speedup)
+    ]
+    worst = rates[0][0]
+    return worst.title, sum(failed for each, failed in rates if each.code == worst.code)
+
+
 def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
     """The worst damage among the runs of one row, and how often they had it."""
     here = [failure for failure in its_failures if any(_is_of(rate, row) for rate in failure.rates)]
     if not here:  # there are more groups than `GROUPS_MAX`
         return "It broke a promise."
-    worst, runs = next((each, rate.failed) for each in here[0].damage for rate in each.rates if _is_of(rate, row))
+    title, runs = worst_damage(here, row.speedup)
     often = "" if row.runs == 1 else f" in {quantity(runs, 'run')}"
     others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
-    return f"{worst.title}{often}.{others}"
+    return f"{title}{often}.{others}"
 
 
 def _is_of(rate: Rate, row: Rate) -> bool:

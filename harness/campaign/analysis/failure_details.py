@@ -178,7 +178,7 @@ def _details(
         worst if worst != first else "",
         [folder for folder in saved if folder not in ("", first, worst)],
         _describe_replay(groups),
-        _describe_shrink(shrink) if shown else _describe_pending(groups, totals) or _describe_shrink(shrink),
+        _describe_search(shrink, cases) if shown else _describe_pending(groups, totals) or _describe_shrink(shrink),
         of_case.finding or of_worst.finding,  # the smallest case may lack a part of the symptom
         commands,
     )
@@ -293,6 +293,12 @@ def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
     if totals.stop_reason is not None:
         return "The campaign stopped before it was shrunk. Use --resume to shrink it."
     return "It is being run again and shrunk." if any(job.started for job in jobs) else "It is next to be shrunk."
+
+
+def _describe_search(shrink: dict[str, Any], cases: list[SmallestCase]) -> str:
+    """Its figures are those of one promise, which need not have the smallest case."""
+    promise = shrink.get("promise") if len(cases) > 1 else ""
+    return f"The search was for {promise}. {_describe_shrink(shrink)}" if promise else _describe_shrink(shrink)
 
 
 def _describe_shrink(shrink: dict[str, Any]) -> str:

@@ -248,7 +248,13 @@ def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) 
     for name in dict.fromkeys(system.name for system in broken):
         rates = [system.rate for system in broken if system.name == name]
         failed = sum(rate.failed for rate in rates)
-        damage = next((f" {failure.damage[0].among(failed)}" for failure in failures if failure.name == name), "")
+        damage = ""
+        if own := [failure for failure in failures if failure.name == name]:
+            title, runs = by_system.worst_damage(own)
+            of = "them" if len(rates) == 1 or runs == failed else f"those {failed:,}"
+            damage = (
+                f" {title}." if failed == 1 else f" {title} in {'each' if runs == failed else f'{runs:,}'} of {of}."
+            )
         yield f"{name} failed in {by_system.describe_rates(rates)}.", damage
 
 

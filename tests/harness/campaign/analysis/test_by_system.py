@@ -148,6 +148,13 @@ def test_violations_whose_smallest_cases_need_other_faults_are_two_failures(
     assert len(summary_of(night)["failures"]) == failures
 
 
+def test_the_headline_counts_a_damage_in_all_failures_that_did_it(tmp_path: Path) -> None:
+    runs = [broke("double-vote", "lost-write"), broke("leader-behind", "lost-write"), broke("no-leader")]
+    verdict = read_results(counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))).verdict
+    assert verdict.summary.headline.endswith("failed in 3 of 3 runs. Committed values were lost in 2 of them.")
+    assert verdict.systems[0].outcome.startswith("Committed values were lost in 2 runs.")
+
+
 def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None:
     runs = [("old", broke("lost-write")), ("new", broke("lost-write", version="0.3.15")), ("new", held("pysyncobj"))]
     failures = summary_of(counted_campaign(tmp_path / "n", TARGETS[1:], *runs))["failures"]
