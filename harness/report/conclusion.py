@@ -32,6 +32,8 @@ LISTED_MAX = 2
 """Maximum number of kinds of damage, or of fault, that a line names."""
 REASON_CHARS_MAX = 300
 
+_MAIN_PROMISES = {"convergence": "a failover", "durability": "lost writes", "unique-leader": "two {leaders}"}
+"""Those that are worth a word even if the system does not make them."""
 _UNTESTED_PROMISES = {
     "durability": "lost writes, since no write met a fault",
     "gray-failures": "a lasting gray fault, such as a slow disk",
@@ -126,13 +128,15 @@ def _kept_all(verdict: Verdict) -> bool:
 
 
 def _untested(verdict: Verdict) -> Iterator[str]:
-    """The most important first.  A promise that the system does not make, or gives no data for, is not among them."""
+    """The most important first."""
     promises = [result.name for result in verdict.results if result.status == "not tested"]
     impossible, scenarios = verdict.untestable.faults, verdict.untestable.scenarios
     if verdict.valid == "unknown" and not verdict.failovers:
         yield "a failover"
-    if verdict.election != THROUGH_LEASE and not _acknowledged(verdict) and "durability" in verdict.untestable.promises:
-        yield f"writes: {verdict.untestable.promises['durability']}"
+    unjudged = {} if verdict.election == THROUGH_LEASE else verdict.untestable.promises
+    for name, text in _MAIN_PROMISES.items():
+        if name in unjudged:
+            yield f"{text.format(leaders=verdict.words.leaders)}: {unjudged[name]}"
     if verdict.kept_unsynced:
         yield f"the loss of unsynced data in {next(iter(verdict.kept_unsynced))}"
     yield from (

@@ -425,7 +425,10 @@ class _Run:
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
-        self.progress.announce(f"testing {run.subject} on {plural(len(self.names), 'host')}, with seed {run.seed}")
+        noun = "candidate" if run.candidates else "server"
+        self.progress.announce(
+            f"testing {run.subject} ({plural(len(run.candidates or run.voters), noun)}), with seed {run.seed}"
+        )
         for line in run.assumptions:
             self.progress.announce(line)
         for line in Untestable.of(run).reasons:

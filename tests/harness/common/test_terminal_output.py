@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -23,7 +24,7 @@ ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
 @pytest.mark.parametrize(
     "argv",
     [
-        ("check", "{history}"),
+        ("check", "-v", "{history}"),
         ("check", "{missing}"),
         ("run", "--hosts", "lab:3", "--schedule", "{missing}"),
         ("run", "--plan", "{missing}"),
@@ -53,7 +54,8 @@ def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, argv: tu
     }
     with Terminal([*ONETHRONE, *(word.format(**paths) for word in argv)], columns=2000) as terminal:
         terminal.ended()
-        assert not set(terminal.sent) & set("\x1b\x07\x9b\u202e"), terminal.sent
+        own_colors = r"\x1b\[1;3[123]m(?=Valid|Invalid|Unknown)(.*?)\x1b\[0m"
+        assert not set(re.sub(own_colors, r"\1", terminal.sent)) & set("\x1b\x07\x9b\u202e"), terminal.sent
         assert "owned" in terminal.sent
 
 

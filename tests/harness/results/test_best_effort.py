@@ -90,7 +90,7 @@ def test_check_prints_the_verdict_without_its_details(
 ) -> None:
     fail(monkeypatch, "onethrone.harness.cli.check.render", KeyError("x"))
     with pytest.raises(SystemExit, match=r"^1$"):
-        main(["check", str(BROKEN)])
+        main(["check", "-v", str(BROKEN)])
     out, err = capsys.readouterr()
     assert out.startswith("Invalid: ")
     assert "details cannot be shown" in err

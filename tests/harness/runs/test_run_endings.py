@@ -111,7 +111,7 @@ def test_every_output_of_a_run_gives_the_same_verdict(
 ) -> None:
     ending = ENDINGS[name]
     forge(monkeypatch, ending.changes, ending.error)
-    code, out, _ = command(capsys, *RUN, tmp_path)
+    code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     folder = (tmp_path / "latest").resolve()
     results = json.loads((folder / "results.json").read_bytes())
     assert (code, results["valid"]) == (ending.code, VALID[ending.word])
@@ -128,6 +128,10 @@ def test_every_output_of_a_run_gives_the_same_verdict(
     violations = check(folder).violations
     assert_pages_show(folder, ending.word, sentence, violations[0].message if violations else sentence)
     assert ("planted bug half-quorum" in facts(folder)["system"]) == (PLANTED in ending.changes)
+
+    code, out, _ = command(capsys, *RUN, tmp_path, "--quiet")
+    assert (code, out.splitlines()[: len(failure)]) == (ending.code, failure)
+    assert out.splitlines()[len(failure)].startswith(f"{ending.word.capitalize()}: ")
 
     code, out, _ = command(capsys, *RUN, tmp_path, "--json")
     printed = json.loads(out)
@@ -156,8 +160,8 @@ def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_teste
 ) -> None:
     forge(monkeypatch, [stated(impossible_faults={"delay": "no netem"}), *changes])
     junit, summary, run = tmp_path / "junit.xml", tmp_path / "summary.md", tmp_path / "latest"
-    _, out, _ = command(capsys, *RUN, tmp_path, "--junit", junit, "--summary", summary)
-    printed = [command(capsys, *words)[1] for words in (("check", run), ("report", run, "--to", "md"))]
+    _, out, _ = command(capsys, *RUN, tmp_path, "-v", "--junit", junit, "--summary", summary)
+    printed = [command(capsys, *words)[1] for words in (("check", run, "-v"), ("report", run, "--to", "md"))]
     for output in (out, *printed, junit.read_text(), summary.read_text()):
         assert "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms." in output
         assert "Could not be tested: the fault delay" in output
@@ -174,7 +178,11 @@ def test_a_summary_does_not_claim_what_was_not_judged(
     unjudged: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     forge(monkeypatch, [stated(unjudged=[unjudged])])
-    code, out, _ = command(capsys, *RUN, tmp_path)
+    brief = command(capsys, *RUN, tmp_path)[1]
+    gap = {"unique-leader": "two leaders", "convergence": "a failover", "durability": "lost writes"}[unjudged]
+    assert f"Not tested  {gap}: " in brief
+    assert ("none lost" in brief) is (unjudged != "durability")
+    code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     assert code == 0
     assert [promise for promise, claim in CLAIMS.items() if claim not in out] == [unjudged]
     assert unjudged in out.partition("Could not be tested: ")[2].partition(".")[0]

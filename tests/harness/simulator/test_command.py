@@ -44,7 +44,7 @@ def test_a_cluster_in_which_only_one_server_can_lead_is_not_valid(
     assert simulate("--seed", 1, *argv) == 2
     with pytest.raises(SystemExit, match=r"^2$"):
         main(["check", str(tmp_path / "latest")])
-    assert capsys.readouterr().out.count("Unknown: no fault caused a failover") == 2
+    assert capsys.readouterr().out.count("Reason      no fault caused a failover") == 2
     assert simulate("--seeds", "1:3", "--jobs", 1, *argv) == 2
     assert "no fault caused a failover" in capsys.readouterr().out
 
@@ -53,7 +53,7 @@ def test_a_cluster_in_which_only_one_server_can_lead_is_not_valid(
 def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert simulate("--seed", 7, "--servers", 3, "--results", tmp_path) == 0
+    assert simulate("--seed", 7, "--servers", 3, "--results", tmp_path, "-v") == 0
     output = capsys.readouterr().out.splitlines()
     first = (tmp_path / "latest").resolve()
     assert (first / "report.html").is_file()
@@ -141,7 +141,7 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
     with pytest.raises(SystemExit):
         main(["report", "results/latest"])
     assert f"onethrone simulate --schedule {run}<" in Path(run, "report.html").read_text()
-    for seeds in (["--seed", "0"], ["--seeds", "0:1", "--jobs", "1", "--quiet"]):
+    for seeds in (["--seed", "0", "-v"], ["--seeds", "0:1", "--jobs", "1", "--quiet"]):
         Path("results/latest").unlink()
         Path("results/latest").symlink_to(run.relative_to("results"))
         capsys.readouterr()

@@ -169,6 +169,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(pause,)
     )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress()
+    progress.verbose = True
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
     watch: Any = SlowCluster()
     NemesisDriver(
