@@ -55,6 +55,11 @@ def colored(text: str, valid: bool | str) -> str:
     return text if os.environ.get("TERM", "dumb") in ("", "dumb") else f"{start}{text}{_RESET}"
 
 
+def with_rows(headline: str, rows: Iterable[tuple[str, str]]) -> str:
+    """How a command ends: a headline, and below it the label and the text of each row that has a text."""
+    return "\n".join([headline, *(f"  {label:<10}  {text}" for label, text in rows if text)])
+
+
 class OutputLost(OSError):
     """Standard output or standard error cannot be written to."""
 

@@ -21,7 +21,7 @@ from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import format_duration
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.terminal import colored
+from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.next_steps import Briefing, brief
@@ -57,10 +57,9 @@ def conclusion(path: Path, verdict: Verdict, *, with_story: bool = True) -> str:
         "Report": report_in(resolve(path)) or "",
         "Next": briefing.step.command if briefing.step else "",
     }
-    lines = [colored(_result(verdict), verdict.valid)]
-    lines += [f"  {label:<10}  {text}" for label, text in rows.items() if text]
+    ending = with_rows(colored(_result(verdict), verdict.valid), rows.items())
     story = [briefing.story, briefing.finding] if with_story else []
-    return "\n\n".join(filter(None, [*story, "\n".join(lines)]))
+    return "\n\n".join(filter(None, [*story, ending]))
 
 
 def _result(verdict: Verdict) -> str:

@@ -172,7 +172,7 @@ class Deployment:
             self.unhealed.add(host)
             return not isinstance(error, ConnectionLost | DeadlinePassed)  # else `heal` may get further later
         if pids := ", ".join(map(str, outcome.get("ended", ()))):
-            self._monitor.log(f"{host}: ended the server that its injector left (process {pids})")
+            self._monitor.announce(f"{host}: ended the server that its injector left (process {pids})")
         self.still_broken += [f"{host}: {problem}" for problem in outcome.get("stuck", ())]
         return not outcome.get("stuck")
 

@@ -425,10 +425,8 @@ class _Run:
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
-        noun = "candidate" if run.candidates else "server"
-        self.progress.announce(
-            f"testing {run.subject} ({plural(len(run.candidates or run.voters), noun)}), with seed {run.seed}"
-        )
+        size = plural(len(run.candidates), "candidate") if run.candidates else plural(len(run.voters), "server")
+        self.progress.announce(f"testing {run.subject} ({size}), with seed {run.seed}")
         for line in run.assumptions:
             self.progress.announce(line)
         for line in Untestable.of(run).reasons:

@@ -21,9 +21,9 @@ from onethrone.harness.campaign.outputs.compare import (
 )
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN, describe_after
 from onethrone.harness.campaign.outputs.report import page_of
-from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX, labeled, with_rows
+from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX, labeled
 from onethrone.harness.common import files
-from onethrone.harness.common.terminal import colored
+from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.report.formatting import duration
 from onethrone.harness.results.folder import resolve
 

@@ -23,7 +23,7 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import costs
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.common import durations
-from onethrone.harness.common.terminal import colored
+from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.results.folder import resolve
 
 if TYPE_CHECKING:  # the controller reads no runs
@@ -81,11 +81,6 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         ("Next", _next_command(results, shown)),
     ]
     return with_rows(colored(verdict.result, verdict.valid), rows)
-
-
-def with_rows(headline: str, rows: Iterable[Row]) -> str:
-    """A headline and the rows that have a text, as at the end of a run."""
-    return "\n".join([headline, *(f"  {label:<10}  {text}" for label, text in rows if text)])
 
 
 def labeled(label: str, texts: Iterable[str]) -> list[Row]:

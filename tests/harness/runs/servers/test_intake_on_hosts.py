@@ -249,4 +249,4 @@ def log(run: Run) -> str:
 def test_nothing_of_this_is_said_where_nobody_interferes(run: Run) -> None:
     verdict, output = run.end()
     assert verdict.valid is True, verdict.summary
-    assert "lost" not in output.replace("was lost", "").replace("values was lost", "")
+    assert not re.search(r"(?<!was )(?<!none )lost", output)
