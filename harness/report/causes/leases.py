@@ -175,6 +175,8 @@ def _orphan(timeline: Timeline, overlap: Violation, stale: LeaseLeadership, riva
     ended = "exited" if fault is None else "was stopped" if is_graceful(fault) else "was killed"
     why = f"after {host} {ended}, a process that it had started kept acting beside {rival.host}"
     lines = [line, _first_act_line(rival), _ending_line(timeline, overlap)]
+    if overlap.since and overlap.since > max(state.time, rival.since) + SLACK_NS:  # a restart has divided its acts
+        lines.append(StoryLine(overlap.since, "The overlap is counted from here"))
     return Diagnosis(why, lines, (state.time, overlap.until or state.time))
 
 
