@@ -55,7 +55,7 @@ def describe_links(grudge: Mapping[str, Any]) -> str:
                 return f"the links from {join_names(others)} to {hub} are"
             if edges == {(b, hub) for b in others}:
                 return f"the links from {hub} to {join_names(others)} are"
-    return f"{len(edges)} links between {join_names(names)} are"
+    return f"some links between {join_names(names)} are"
 
 
 def describe_packets(evidence: Mapping[str, Any]) -> str:

@@ -2,7 +2,7 @@
 
     After n2 was cut off from the store, it stopped in time, but began again without announcing a win, although n3 had
     taken over; both acted for 7.20 s.
-    16.102 s  n2 is cut off from n1, so it cannot reach the store. [f2]
+    16.102 s  n2 is cut off from n1 (until 24.105 s), so it cannot reach the store.
     16.870 s  n2 keeps reporting "WARNING redis: Timeout reading from socket".
     17.950 s  n2 stops acting.
     19.225 s  n3 begins to act.
@@ -46,7 +46,7 @@ from onethrone.harness.report.changes.takeovers import (
 )
 from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import fault_name
-from onethrone.harness.report.formatting import duration, truncate
+from onethrone.harness.report.formatting import duration, timestamp, truncate
 from onethrone.nemesis.formatting import join_names
 
 REPEATS_MIN = 3
@@ -120,7 +120,6 @@ def _old_holder(
         *_fault_lines(timeline, faults[1:]),
         _ending_line(timeline, violation),
         *errors[1:],
-        *(_end_line(fault, until + SLACK_NS) for fault in faults[:1]),
         _first_act_line(old),
     ]
     moment = (max(start, first.since - 2 * disruptions.lease_ns), violation.until or until)
@@ -234,7 +233,6 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
         *errors[:1],
         *_fault_lines(timeline, earlier),
         *errors[1:],
-        *(_end_line(fault, until) for fault in faults),
     ]
     return Diagnosis(why, lines, (min(last.until, since), until))
 
@@ -270,7 +268,6 @@ def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> D
         ),
         StoryLine(last.until, f"that goes on until {_ending(timeline, host, last)}", last.last_op, host),
         *_error_lines(timeline, [host], expiry - disruptions.lease_ns, until),
-        *(_end_line(fault, last.until) for fault in faults),
     ]
     why = f"{_after(timeline, faults, host)} still acted {duration(until - expiry)} after its lease had expired"
     return Diagnosis(why, lines, (cut.since if cut else expiry, until))
@@ -284,7 +281,6 @@ def takeover_story(timeline: Timeline, takeover: Takeover) -> Diagnosis:
         _first_act_line(new, gap),
         *_fault_lines(timeline, [disruption] if disruption else []),
         _stop_line(old.host, old.spans[-1]) if disruption is None or old.until > disruption.since else None,
-        _end_line(disruption, new.since) if disruption and disruption.effect == "store" else None,
     ]
     since = min(old.until, disruption.since if disruption else old.until, new.since)
     return Diagnosis("", lines, (since, max(new.since, old.until)), servers=[old.host, new.host])
@@ -410,7 +406,9 @@ def _after(timeline: Timeline, faults: Sequence[Disruption], subject: str = "") 
 
 def _fault_line(fault: InjectedFault, host: str | None, detail: str = "") -> StoryLine:
     host = subjects(fault)[0] if len(subjects(fault)) == 1 else host
-    return StoryLine(fault.took_effect, fault_clause(fault) + detail, fault.op, host, fault.id)
+    has_ended = fault.effects and (fault.stop_requested or 0) > fault.took_effect
+    until = f" (until {timestamp(fault.stop_requested or 0)})" if has_ended else ""
+    return StoryLine(fault.took_effect, fault_clause(fault) + until + detail, fault.op, host, fault.id)
 
 
 def _fault_lines(timeline: Timeline, disruptions: Sequence[Disruption]) -> list[StoryLine]:
@@ -422,14 +420,6 @@ def _fault_lines(timeline: Timeline, disruptions: Sequence[Disruption]) -> list[
         details = {"cut": f", so {who} cannot reach the store", "store": ", so the store is unavailable"}
         lines.append(_fault_line(fault, host, details.get(effect, "") if timeline.voters else ""))
     return lines
-
-
-def _end_line(disruption: Disruption, before: int) -> StoryLine | None:
-    """The line for the end of a fault, if it ended before this time."""
-    fault = disruption.fault
-    ended = disruption.until if fault.stop_requested is None else fault.stop_requested
-    line = StoryLine(ended, fault_clause(fault, begins=False), None, disruption.host, fault.id)
-    return line if fault.stopped is not None and ended <= before else None
 
 
 def _first_act_line(leadership: LeaseLeadership, detail: str = "") -> StoryLine:

@@ -146,7 +146,7 @@ def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> No
 def test_a_slow_store_excuses_no_overlap_and_the_story_blames_it(tmp_path: Path) -> None:
     story = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
     assert "After the store was too slow to answer n2, n2 did not stop" in story
-    assert "20.000 s  The store answers n2 4 s late." in story
+    assert "20.000 s  The store answers n2 4 s late (until 50.000 s)." in story
 
 
 def test_the_story_of_an_overlap(tmp_path: Path) -> None:
@@ -154,9 +154,8 @@ def test_the_story_of_an_overlap(tmp_path: Path) -> None:
     assert [story.why, *(f"{line.time / 1e9:.3f} s  {line.text}" for line in story.lines)] == [
         "After n2 was cut off from the store, it did not stop when n3 began to act; both acted for 24.80 s.",
         "3.000 s  n2 begins to act with token 1.",
-        "20.000 s  n2 is cut off from n1, so it cannot reach the store.",
+        "20.000 s  n2 is cut off from n1 (until 50.000 s), so it cannot reach the store.",
         "30.000 s  n3 begins to act with token 2; n2 still acts.",
-        "50.000 s  The partition ends.",
         "55.000 s  The overlap lasts until n2 stops acting.",
     ]
 

@@ -79,7 +79,7 @@ def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
         fake_campaign(tmp_path / "n", lost, lost, make_failure("epoch-decreased", "n2's epoch fell"), None), capsys
     )
     assert output.startswith("## Invalid: onethrone failed in 3 of 4 runs. Committed values were lost in")
-    assert "### onethrone failed in 2 of 4 runs\n\n- Committed values were lost in 2 of 4 runs." in output
+    assert "### Failure g1: onethrone, in 2 of 4 runs\n\n- Committed values were lost in 2 of 4 runs." in output
     assert "The first run, with seed 7, after 1.500 s: value 7 was lost by n1." in output
     assert "- A server's epoch decreased in 1 of 4 runs." in output
     ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 completed no run\n"
