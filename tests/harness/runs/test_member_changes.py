@@ -51,6 +51,7 @@ class Servers:
     def __init__(self, folder: Path, deadline_s: float = 60.0, **rules: Any) -> None:
         self.recorder = Recorder(folder / "history.jsonl")
         self.progress = Progress()
+        self.progress.verbose = True
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), self.progress, spares=SPARES)
         self.config = Membership(self.monitor.members.membership.roles)
         self.faults = self

@@ -76,7 +76,7 @@ def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as result:
-        main(["simulate", "--bug", "forgets-epoch", "--servers", "3", "--results", str(tmp_path)])
+        main(["simulate", "--bug", "forgets-epoch", "--servers", "3", "--results", str(tmp_path), "-v"])
     assert result.value.code == 1
     captured = capsys.readouterr()
     assert "Invalid" in captured.out

@@ -144,7 +144,7 @@ def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path
 def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path, tmp_path: Path) -> None:
     small = tmp_path / "small"
     shrinking = subprocess.Popen(
-        [*ONETHRONE, "shrink", str(run), "--out", str(small), "--jobs", "1", "--json"],
+        [*ONETHRONE, "shrink", str(run), "--out", str(small), "--jobs", "1", "--json", "-v"],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -170,7 +170,7 @@ def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path,
 @pytest.mark.slow
 def test_a_killed_shrink_leaves_no_worker_behind(run: Path, tmp_path: Path) -> None:
     shrinking = subprocess.Popen(
-        [*ONETHRONE, "shrink", str(run), "--out", str(tmp_path / "small"), "--jobs", "2"],
+        [*ONETHRONE, "shrink", str(run), "--out", str(tmp_path / "small"), "--jobs", "2", "-v"],
         stderr=subprocess.PIPE,
         text=True,
     )

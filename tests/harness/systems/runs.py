@@ -21,6 +21,7 @@ def run(folder: Path, code: int, *arguments: str) -> dict[str, Any]:
         "--hosts",
         "lab:3",
         "--json",
+        "-v",
     ]
     process = subprocess.run(
         [*command, "--seed", "5", "--results", str(folder), *arguments],

@@ -45,7 +45,7 @@ with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", f
     for request in requests:
         command, _, rest = request.rstrip("\\n").partition(" ")
         if command == "log":
-            progress.log(rest)
+            progress.announce(rest)
         elif command == "break":
             screen.frame = lambda *_: 1 / 0
         elif command == "hold":
@@ -54,7 +54,7 @@ with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", f
                 next(requests)
         elif command == "end":
             break
-progress.log("the run has ended")
+progress.announce("the run has ended")
 """
 
 
