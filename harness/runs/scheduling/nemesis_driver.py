@@ -441,8 +441,8 @@ class NemesisDriver:
                 answer.verified,
                 answer.error,
                 answer.unknown,
-                answer.began_ns - origin_ns,
-                answer.done_ns - origin_ns,
+                max(answer.began_ns, sent_ns) - origin_ns,  # the error of a host's clock may date it earlier
+                max(answer.done_ns, sent_ns) - origin_ns,
             )
             for host, answer in answers.items()
         }
