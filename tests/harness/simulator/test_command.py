@@ -171,8 +171,10 @@ def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_proces
             output, _ = process.communicate(timeout=DEADLINE_S)
         finally:
             process.kill()
-    assert process.returncode == 2
-    assert re.match(rb"Unknown: it was interrupted \([1-9]\d* seeds?, ", output), output
+    # How many seeds ran depends on the machine, and one that failed outranks the interruption.
+    expected = {1: rb"Invalid: ", 2: rb"Unknown: it was interrupted \([1-9]\d* seeds?, "}
+    assert process.returncode in expected
+    assert re.match(expected[process.returncode], output), output
     assert "Traceback" not in errors.read_text()
     _until(lambda: not _alive(process.pid))
 
