@@ -235,9 +235,10 @@ def _repeated_error(group: Group, violation: Violation, scope: Scope, faults: Se
         if (error.op.server or error.op.process) in {*scope.hosts, *violation.servers} or error.op.via
         if error.op.f == "complaint" or (error.op.f in kinds and error.op.via in vias)
     ]
-    said = [e for e in errors if e.op.f != "connect" and 10 * e.waited_ns < 9 * group.run.client_timeout_ns]
+    timely_ns = 0.9 * group.run.client_timeout_ns  # a later error is only the client giving up
+    answered = [error for error in errors if error.op.f != "connect" and error.waited_ns < timely_ns]
     since = scope.since if violation.since is None else violation.since
-    for candidates in ([error for error in said if error.op.time >= since], said, errors):
+    for candidates in ([error for error in answered if error.op.time >= since], answered, errors):
         if len(repeats := _most_common(candidates)) >= REPEATS_MIN:
             return _describe_repeats(repeats, since)
     answers = (as_dict(each).get("answer") for fault in faults for each in fault.evidence.values())
