@@ -104,10 +104,14 @@ def test_a_burst_gets_its_own_drivers_although_the_server_answers_no_read() -> N
 
         clients = CommandClients(PORT, driver=True)
         clients._starts_s = [0.01] * 8
-        for value, open_session in enumerate((clients.connect_for_burst, clients.connect), 1):
-            with contextlib.closing(open_session(connect, 60)) as client:
-                client.write(value)
-        server.wait(lambda: len(drivers(server)) == 4)  # each pool has one in reserve
+        with (
+            contextlib.closing(clients.connect_for_burst(connect, 60)) as in_burst,
+            contextlib.closing(clients.connect(connect, 60)) as usual,
+        ):
+            in_burst.write(1)
+            usual.write(2)
+            # Each pool has one in reserve.  The sessions are still open, since a driver that is handed back is one too.
+            server.wait(lambda: len(drivers(server)) == 4)
 
 
 @pytest.mark.parametrize(
