@@ -81,6 +81,8 @@ def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
     known = values.of(table)
     in_all = {value for loss in losses for value in loss.values}
     reads_differ = all(len(loss.values) < len(in_all) for loss in losses)
+    lacking = {read.server: set(lost) for read, lost in values.losses(table)}
+    lost_everywhere = in_all.intersection(*(lacking.get(host, ()) for host in values.read_at_the_end(table)))
     for read, lost in losses:
         proofs = [ops.get(value) for value in lost[:PROVEN_MAX] for ops in (known.commits, known.acknowledged)]
         finding = findings.new(
@@ -94,6 +96,7 @@ def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
             first=lost[0],
             only_read=len(set(lost).difference(known.acknowledged)) or None,
             acknowledged=len(known.acknowledged),
+            diverged=None if lost_everywhere.issuperset(lost) else 1,
             lost_in_all=len(in_all) if reads_differ else None,
             only_read_in_all=len(in_all.difference(known.acknowledged)) if reads_differ else None,
         )
@@ -213,18 +216,20 @@ def _listed(first_values: list[int], total: int) -> str:
 
 
 def _lost_writes(of: Phrases) -> str:
-    """What any final read lacks, and where, unless every server that was read lacks something."""
+    """What any final read lacks.  It is lost only if all of them lack it."""
     numbers = of.worst.numbers
     if "window_s" in numbers:
         lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
         return failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
     only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
     acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
-    where = "" if of.hosts.issuperset(of.result.stats.get("servers_read_at_the_end", ())) else f" on {of.servers}"
+    verb = "Lost"
+    if any("diverged" in violation.numbers for violation in of.violations):
+        verb = f"The servers diverged; {of.servers} {'lacks' if len(of.hosts) == 1 else 'together lack'}"
     if only_read and not acknowledged:
-        return f"Lost {plural(only_read, 'write')}{where} that clients had read"
+        return f"{verb} {plural(only_read, 'write')} that clients had read"
     more = f", and {only_read:,} more that clients had read" if only_read else ""
-    return f"Lost {acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}{where}{more}"
+    return f"{verb} {acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}{more}"
 
 
 def _values_read(of: Phrases) -> str:

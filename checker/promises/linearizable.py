@@ -211,7 +211,7 @@ REORDERED_APPEND = ViolationType(
     code="reordered-append",
     severity="critical",
     title="an append overtook an operation that had already finished",
-    damage=_in_lists("An append overtook a finished operation in {lists}"),
+    damage=_in_lists("Writes were applied out of order in {lists}"),
     rank=64,
 )
 

@@ -71,6 +71,10 @@ class RecordedChange(msgspec.Struct):
         """Whether the system accepted it, or it was decided."""
         return self.outcome == "ok" or self.voters is not None
 
+    def is_undecided(self, since: int, until: int) -> bool:
+        """Whether it was undecided at some time from `since` to `until`."""
+        return self.requested <= until and self.outcome != "fail" and (self.decided is None or self.decided > since)
+
 
 class StatusChange(NamedTuple):
     """A host has this status from `time` on, because of that change."""

@@ -1,4 +1,4 @@
-"""The story of a violation: what its proof shows, and at most six events.
+"""The story of a violation: what its proof shows, and at most seven events.
 
     n1 took over, and writes from n2's time as leader are lost. n2 and n3 had restarted without their term.
       26.252 s  n1 is killed (until 34.210 s).
@@ -131,9 +131,7 @@ def story_from(cause: Diagnosis, record: RunRecord) -> Story:
 
 
 def _with_change(cause: Diagnosis, roster: Roster) -> Diagnosis:
-    since, until = cause.moment
-    begun = [change for change in roster.changes.values() if change.requested <= until and change.outcome != "fail"]
-    undecided = [change for change in begun if change.decided is None or change.decided > since]
+    undecided = [change for change in roster.changes.values() if change.is_undecided(*cause.moment)]
     if not undecided:
         return cause
     return cause._replace(why=f"{cause.why}; {undecided[-1].noun} was undecided at the time")

@@ -113,6 +113,8 @@ class SimulatedClients:
             self.record.operation(number, "fail", f, value, server, f"error {error}")
         else:
             self.record.operation(number, "ok", f, value, server)
+            if f == "create":
+                self.world.last_write = self.world.now
 
     def end(self, cxid: int, error: int | None) -> None:
         call = self.calls.get(cxid)

@@ -44,6 +44,9 @@ RTO_FIRST, RTO_LONGEST = 200 * MS, 120 * SECOND
 WINDOW = 10
 HEADERS = 66
 """Bytes of Ethernet, IP and TCP around a message."""
+RESETS_FOR = 4 * SECOND
+"""Random resets pause once no write has succeeded for this long.  Each can cost an election, and the checkers know of
+none, so a row of them would convict a correct server."""
 
 
 class WrongName:
@@ -421,7 +424,7 @@ class Network:
             path.combine_faults()
 
     def reset_random_link(self) -> None:
-        if not self._links:
+        if not self._links or self.world.now - self.world.last_write > RESETS_FOR * self.world.pace:
             return
         link = self._noise.choice(list(self._links))
         ends = [link.dialer, link.acceptor]

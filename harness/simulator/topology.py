@@ -271,6 +271,8 @@ class Topology:
         self.pace = pace
         self.in_storm = True
         """Whether disks may hang, paths stall, and connections are reset."""
+        self.last_write = 0
+        """When a client's write was last acknowledged."""
 
     def at(self, when: int, callback: Callable[..., None], *arguments: Any) -> None:
         """Schedule a call of `callback` with these arguments."""

@@ -50,8 +50,12 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
 @pytest.mark.parametrize(
     ("one", "sentence"),
     [
-        (violation("lost-write", lost=2, acknowledged=9), "Lost 2 of 9 acknowledged writes on n1."),
-        (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write on n1 that clients had read."),
+        (violation("lost-write", lost=2, acknowledged=9), "Lost 2 of 9 acknowledged writes."),
+        (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write that clients had read."),
+        (
+            violation("lost-write", lost=2, acknowledged=9, diverged=1),
+            "The servers diverged; n1 lacks 2 of 9 acknowledged writes.",
+        ),
         (violation("no-leader", duration_s=17.2), "No primary for 17 s with a healthy majority."),
         (violation("no-leader", duration_s=3.25, leaders=1), "No common primary for 3.2 s with a healthy majority."),
         (violation("two-leaders", "n1 n2", epoch=1), "Two primaries in term 1."),

@@ -27,6 +27,7 @@ from onethrone.harness.report.causes.lines import (
     Diagnosis,
     Scope,
     StoryLine,
+    change_line,
     elected_line,
     fault_clause,
     in_quotes,
@@ -71,7 +72,7 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
     leaders = [line for line in leaders if is_about_them and line.op not in {other.op for other in own}]
     lines = [
         *own[:PROOF_LINES],
-        *(_fault_line(group, each, regressions) for each in shown),
+        *(_fault_line(group, each, regressions, proof.moment[0]) for each in shown),
         *own[PROOF_LINES:],
         *leaders[:2],
     ]
@@ -165,9 +166,15 @@ def _falls(group: Group, scope: Scope) -> Iterator[str]:
             yield loss.fault.id
 
 
-def _fault_line(group: Group, alike: list[InjectedFault], regressions: Sequence[Regression]) -> StoryLine:
-    """One line for a fault and its repetitions.  It links to the report that showed a regression, if one followed."""
+def _fault_line(group: Group, alike: list[InjectedFault], regressions: Sequence[Regression], harm: int) -> StoryLine:
+    """One line for a fault and its repetitions.  It links to the report that showed a regression, if one followed.
+
+    `harm` is when the harm began.  A change of members that was undecided then is not told as done.
+    """
     fault, last = (choose(alike, key=lambda each: each.took_effect) for choose in (min, max))
+    changes = [change for change in group.timeline.roster.changes.values() if change.step.fault == fault.id]
+    if last is fault and len(changes) == 1 and changes[0].is_undecided(harm, harm):
+        return change_line(changes[0], harm)
     text, time, hosts = fault_clause(fault), _struck(group, fault), subjects(fault)
     leadership = group.leading_at(fault.took_effect - 1) if group.has_one_leader else None
     if leadership and hosts == [leadership.host] and text.startswith(f"{leadership.host} ") and last is fault:

@@ -17,7 +17,7 @@ from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import on_port
 
-LINES_MAX = 6
+LINES_MAX = 7
 """Maximum number of lines in a story."""
 QUOTE_MAX = 90
 """Maximum length of a server's own words in a line."""

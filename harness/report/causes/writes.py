@@ -60,9 +60,10 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
         return _only_read(group, violation, proof)
     host, scope = loss.host, _scope_of(group, loss, read)
     snapshots = [op for op in group.record.snapshots if op.process == host and op.time >= loss.first.time]
+    successor = max(loss.old or loss.new, loss.new, key=lambda each: each.since) if loss.new else None
     lines = [
         _first_loss(group, loss),
-        elected_line(group, loss.new) if loss.new else None,
+        elected_line(group, successor) if successor else None,
         *(StoryLine(op.time, f"{host} installs a snapshot", op.index, host) for op in snapshots[:1] if loss.holders),
         StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
     ]
@@ -113,7 +114,7 @@ def _sent(group: Group, op: Op) -> int:
 
 def _count(violation: Violation) -> str:
     lost, in_all = int(violation.numbers["lost"]), violation.numbers.get("lost_in_all")
-    return plural(lost, "write") + (f", and other final reads lack {in_all - lost:,} more" if in_all else "")
+    return f"{lost:,} of the {in_all:,} writes that some server lacks" if in_all else plural(lost, "write")
 
 
 def _leadership(group: Group, ok: Op) -> Leadership | None:

@@ -35,7 +35,7 @@ def story_in(history: histories.Story, folder: Path, promise: str) -> Story:
 
 def assert_well_formed(story: Story) -> None:
     times = [line.time for line in story.lines]
-    assert 0 < len(times) <= 6
+    assert 0 < len(times) <= 7
     assert times == sorted(times)
     assert {line.fault for line in story.lines} - {None} <= set(story.faults)
     assert story.faults or "No fault hit" in story.why
@@ -79,8 +79,9 @@ def test_diverged_servers_are_told_from_lost_writes() -> None:
 
 def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() -> None:
     path = RECORDED / "forgets-term.jsonl.gz"
-    assert check(path).damage[0].text == "Lost 53 of 186 acknowledged writes, and 15 more that clients had read."
-    assert told(path).lines[-1].text == "The final read on n1 lacks 35 writes, and other final reads lack 33 more."
+    damage = "n1, n2 and n3 together lack 53 of 186 acknowledged writes, and 15 more that clients had read."
+    assert check(path).damage[0].text == f"The servers diverged; {damage}"
+    assert told(path).lines[-1].text == "The final read on n1 lacks 35 of the 68 writes that some server lacks."
 
 
 def test_two_leaders_come_with_the_restarts_before_them_and_the_other_faults_are_counted() -> None:

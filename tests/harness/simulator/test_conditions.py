@@ -92,6 +92,12 @@ def test_background_noise_lasts_as_long_as_the_storm_with_its_waits() -> None:
     assert [op.time for op in noisy.ops if op.f == "state"] == [op.time for op in again.ops if op.f == "state"]
 
 
+def test_background_noise_does_not_convict_a_correct_server() -> None:
+    schedule = msgspec.structs.replace(SCHEDULE, faults=(KILL,))
+    parameters = SimulationParameters(resets=20.0, half_open=1.0)
+    assert simulate(1, schedule=schedule, parameters=parameters).verdict.valid is True
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", ["forgets-epoch", "never-steps-down"])
 def test_the_smallest_case_has_fixed_times(bug: str, tmp_path: Path) -> None:
