@@ -119,10 +119,10 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         """The names of the faults and promises in one sentence; empty if there are none.
 
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
-        'Could not be tested: the fault delay; the promises votes and stored.'
+        'Not supported here: the fault delay; the promises votes and stored.'
         """
         lists = "; ".join(filter(None, (_named("fault", self.faults), _named("promise", self.claimable))))
-        return lists and f"Could not be tested: {lists}."
+        return lists and f"Not supported here: {lists}."
 
     @property
     def reasons(self) -> list[str]:

@@ -55,7 +55,8 @@ def describe_links(grudge: Mapping[str, Any]) -> str:
                 return f"the links from {join_names(others)} to {hub} are"
             if edges == {(b, hub) for b in others}:
                 return f"the links from {hub} to {join_names(others)} are"
-    return f"some links between {join_names(names)} are"
+    is_mesh = len(edges) == len(names) * (len(names) - 1)
+    return f"{'all' if is_mesh else 'some'} links between {join_names(names)} are"
 
 
 def describe_packets(evidence: Mapping[str, Any]) -> str:

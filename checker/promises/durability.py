@@ -225,7 +225,7 @@ def _lost_writes(of: Phrases) -> str:
     acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
     verb = "Lost"
     if any("diverged" in violation.numbers for violation in of.violations):
-        verb = f"The servers diverged; {of.servers} {'lacks' if len(of.hosts) == 1 else 'together lack'}"
+        verb = f"The servers diverged; {of.servers} lacks" if len(of.hosts) == 1 else "The servers diverged, and lack"
     if only_read and not acknowledged:
         return f"{verb} {plural(only_read, 'write')} that clients had read"
     more = f", and {only_read:,} more that clients had read" if only_read else ""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Mapping
+from typing import Any
 
 from onethrone.nemesis.kinds.backends import DELAY_LINE, NETEM
 from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, Draw, FaultTemplate, Param, Params, log_uniform
@@ -23,6 +25,10 @@ class Delay(AtSender):
 
     def size(self, params: Params) -> dict[str, float] | None:
         return {"delay_s": (params["delay_ms"] + params.get("jitter_ms", 0)) / 1000}
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        size = f" by {value['delay_ms']} ms" if begins and "delay_ms" in value else ""
+        return super().describe(begins, hosts, value) + size
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"delay_ms": log_uniform(rng, 5, 500), "jitter_ms": log_uniform(rng, 1, 100)}

@@ -32,7 +32,7 @@ def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
         "of 4 acknowledged values was lost (4 met a fault). "
         "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms. "
         "Boot, until the first leader: 450 ms. Not tested: gray-failures, availability. "
-        "Could not be tested: the promises linearizable-reads, linearizable, votes and stored."
+        "Not supported here: the promises linearizable-reads, linearizable, votes and stored."
     )
 
 

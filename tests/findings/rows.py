@@ -90,6 +90,11 @@ def stuck_handover(run: Run) -> bool:
     return "availability" in run.verdict.broken and run.logged(line) > 0
 
 
+def duplicate_routes(run: Run) -> bool:
+    """No leader came within the bound, while the servers kept closing each other's routes."""
+    return "convergence" in run.verdict.broken and run.logged("closed: Duplicate Route") > 40
+
+
 def overlap(run: Run) -> bool:
     """Two candidates acted at once, and no pause or clock explains it."""
     return "mutual-exclusion" in run.verdict.broken
@@ -187,6 +192,7 @@ FINDINGS: dict[str, Finding] = {
     "nomad-handover": Finding(stuck_handover, without="step-down"),
     "nats-votes": Finding(nats_votes),
     "nats-two-leaders": Finding(nats_two_leaders),
+    "nats-duplicate-routes": Finding(duplicate_routes, without="delay"),
     "kubernetes-cut": Finding(overlap),
     "kubernetes-refused": Finding(overlap),
     "kazoo-busy": Finding(overlap),

@@ -7,9 +7,10 @@ events, and claims no cause.  If there are too many, it prefers them in this ord
 2.  One that was in force when the harm began or ended, or that ended a leadership (`changes.losses`).
 3.  Any other, the nearest to the harm first.
 
-A fault that only slows things down is *mild*, unless the checker names it, or it hit the disk of a server that went
-down meanwhile.  Mild faults are only counted if there is another.  If there is none, the last other ones before the
-scope are shown too.  In a run that `shrink` made, every fault belongs to the story.
+A fault that only slows things down is *mild*, unless the checker names it, it lasted for the whole of a wait that was
+too long, or it hit the disk of a server that went down meanwhile.  Mild faults are only counted if there is another.
+If there is none, the last other ones before the scope are shown too.  In a run that `shrink` made, every fault belongs
+to the story.
 """
 
 from __future__ import annotations
@@ -99,7 +100,7 @@ def _ranked(
         fault.id for fault in earlier if any(_is_between(group, fault, each) for each in regressions)
     }
     hits = [fault for fault in earlier if _hits(group, fault, scope) or fault.id in named]
-    strong = [fault for fault in hits if fault.id in named or not _is_mild(group, fault)]
+    strong = [fault for fault in hits if fault.id in named or not _is_mild(group, fault, violation)]
     strong += [fault for fault in earlier if fault.id in falls and fault not in strong and _is_on(group, fault, scope)]
     strong = strong or [fault for fault in earlier if fault.id in falls]
     chosen = earlier if group.record.is_shrunk else strong
@@ -137,8 +138,11 @@ def _changes_members(fault: InjectedFault) -> bool:
     return fault.kind in KINDS and KINDS[fault.kind].changes_members
 
 
-def _is_mild(group: Group, fault: InjectedFault) -> bool:
-    if any(group.went_down(host, fault.took_effect, group.timeline.until(fault)) for host in fault.affected("disk")):
+def _is_mild(group: Group, fault: InjectedFault, violation: Violation) -> bool:
+    since, until = fault.took_effect, group.timeline.until(fault)
+    if violation.since is not None and since <= violation.since and until >= violation.time:
+        return False
+    if any(group.went_down(host, since, until) for host in fault.affected("disk")):
         return False
     return bool(fault.effects) and style(fault) != "cut" and all(_MILD.issuperset(effect) for effect in fault.effects)
 

@@ -79,8 +79,8 @@ def test_diverged_servers_are_told_from_lost_writes() -> None:
 
 def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() -> None:
     path = RECORDED / "forgets-term.jsonl.gz"
-    damage = "n1, n2 and n3 together lack 53 of 186 acknowledged writes, and 15 more that clients had read."
-    assert check(path).damage[0].text == f"The servers diverged; {damage}"
+    damage = "and lack 53 of 186 acknowledged writes, and 15 more that clients had read."
+    assert check(path).damage[0].text == f"The servers diverged, {damage}"
     assert told(path).lines[-1].text == "The final read on n1 lacks 35 of the 68 writes that some server lacks."
 
 
@@ -249,6 +249,17 @@ def test_a_mild_fault_is_named_only_if_there_is_no_other(is_killed: bool, faults
     history.epochs["n2"] = (0, 0)
     history.state("n2", at=2.8)
     assert story_in(history, tmp_path, "epochs").faults == faults
+
+
+@pytest.mark.parametrize(("end", "faults"), [(8, {"f2"}), (None, {"f1", "f2"})])
+def test_a_mild_fault_is_named_if_it_lasts_for_a_whole_wait(
+    end: float | None, faults: set[str], tmp_path: Path
+) -> None:
+    history = led()
+    history.fault("f1", "duplicate", [{"degraded": {"n1": ["n3"]}}], begin=1, end=end)
+    history.fault("f2", "pause", [{"paused": ["n3"]}], begin=5, hosts=["n3"])
+    history.end(at=30)
+    assert set(told(history.write(tmp_path / "history.jsonl")).faults) == faults
 
 
 def test_a_power_cut_of_a_killed_server_comes_first_and_keeps_its_name(tmp_path: Path) -> None:

@@ -164,7 +164,7 @@ def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_teste
     printed = [command(capsys, *words)[1] for words in (("check", run, "-v"), ("report", run, "--to", "md"))]
     for output in (out, *printed, junit.read_text(), summary.read_text()):
         assert "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms." in output
-        assert "Could not be tested: the fault delay" in output
+        assert "Not supported here: the fault delay" in output
     first_screen = (run / "report.html").read_text().partition('<section id="timeline"')[0]
     for words in (">630 ms</a></dd>", ">610 ms</a></dd>", "be tested: the fault delay."):
         assert words in first_screen
@@ -185,4 +185,4 @@ def test_a_summary_does_not_claim_what_was_not_judged(
     code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     assert code == 0
     assert [promise for promise, claim in CLAIMS.items() if claim not in out] == [unjudged]
-    assert unjudged in out.partition("Could not be tested: ")[2].partition(".")[0]
+    assert unjudged in out.partition("Not supported here: ")[2].partition(".")[0]
