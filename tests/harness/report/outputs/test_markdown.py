@@ -30,7 +30,8 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
     (folder / "schedule.json").write_text("{}")
     output = markdown(folder, capsys)
     parts = [
-        "## pysyncobj 0.3.14: Lost 53 of 186 acknowledged writes, and 15 more that clients had read.",
+        "## pysyncobj 0.3.14: The servers diverged, and lack 53 of 186 acknowledged writes, and 15 more that clients "
+        "had read.",
         "Two leaders in term 1.",
         "restarted without their term",
         "\n1. **",
