@@ -259,35 +259,41 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         >>> FailoverCost(Replication(loss_setting="WAIT"), 900, 102, windows=1, window_s=8.2).describe()
         'Lost 102 of 900 acknowledged writes, over 8.20 s (WAIT would limit that).'
         """
-        settings, sentences = self.settings, []
+        return " ".join(f"{damage}{details}." for damage, details in self._sentences(convicted))
+
+    def describe_briefly(self) -> str:
+        """Returns `describe`, without the windows and the advice."""
+        return " ".join(f"{damage}." for damage, _ in self._sentences(()))
+
+    def _sentences(self, convicted: Collection[str]) -> Iterator[tuple[str, str]]:
+        settings = self.settings
         if self.lost and "lost-write" not in convicted:
-            loss = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
-            sentences.append(loss + (OWN_LOSS if self.own_loss else advice(settings.loss_setting)))
+            loss, length = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
+            yield loss, length + (OWN_LOSS if self.own_loss else advice(settings.loss_setting))
         if self.uncounted:
             runs = f" in {plural(self.uncounted, 'run')}" if self.acknowledged else ""
-            sentences.append(f"Lost writes could not be counted{runs}, since no primary answered the final read")
+            yield f"Lost writes could not be counted{runs}", ", since no primary answered the final read"
         elif self.acknowledged and not self.lost:
-            sentences.append(f"None of {plural(self.acknowledged, 'acknowledged write')} was lost")
+            yield f"None of {plural(self.acknowledged, 'acknowledged write')} was lost", ""
         if self.splits and "two-primaries" not in convicted:
             length = f"{f'{self.splits:,} times, for up to' if self.splits > 1 else 'for'}"
             split = f"Two primaries took writes {length} {format_duration(self.two_primaries_s)}"
-            sentences.append(split + advice(settings.fencing_setting))
+            yield split, advice(settings.fencing_setting)
         if self.not_rejoined:
             remedy = f" ({settings.rewind_setting} would allow that)" if settings.rewind_setting else ""
-            sentences.append(f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover{remedy}")
+            yield f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover", remedy
         if self.read_only:
-            sentences.append("The primary was left with too few replicas to take writes")
+            yield "The primary was left with too few replicas to take writes", ""
         if self.stranded_s and "stranded" not in convicted:
             wait = f"The application's client could not write for {format_duration(self.stranded_s)}"
-            sentences.append(f"{wait}, although servers took writes (check how it finds the primary)")
-        return " ".join(f"{sentence}." for sentence in sentences)
+            yield wait, ", although servers took writes (check how it finds the primary)"
 
 
-def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> str:
-    """Returns a sentence on lost writes, without its period."""
+def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> tuple[str, str]:
+    """Returns a sentence on lost writes, without its period, in two parts: how many, and for how long."""
     verb = "The servers diverged; the primary lacks" if diverged else "Lost"
     length = f"{f'in {windows:,} windows of up to' if windows > 1 else 'over'} {format_duration(window_s)}"
-    return f"{verb} {lost:,} of {plural(acknowledged, 'acknowledged write')}, {length}"
+    return f"{verb} {lost:,} of {plural(acknowledged, 'acknowledged write')}", f", {length}"
 
 
 def advice(setting: str) -> str:

@@ -220,7 +220,8 @@ def _lost_writes(of: Phrases) -> str:
     numbers = of.worst.numbers
     if "window_s" in numbers:
         lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
-        return failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
+        parts = failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
+        return "".join(parts)
     only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
     acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
     verb = "Lost"

@@ -232,7 +232,7 @@ class Controller:
             left = f"finishing, {progress.time_left(at_most_s=self._length_s + OVERTIME_S - elapsed_s)}"
         else:
             left = "finishing"
-        progress.current().update(terminal.status(self.plan, self.state.totals), round(elapsed_s), left)
+        progress.current().update(terminal.status(self.state.totals), round(elapsed_s), left)
 
     def _busy_for_s(self, worker: Worker) -> float:
         """Seconds until the worker is likely to be done.  On hosts, that is when no further run fits."""

@@ -6,6 +6,7 @@ Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 2
 from __future__ import annotations
 
 import json
+import shlex
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -26,6 +27,7 @@ from onethrone.harness.cli.options import (
 )
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import checks, system_option, trust
 from onethrone.harness.plan.file import load
@@ -71,7 +73,7 @@ RUNS, RUNS_MAX = 3, 1000
 @flags("hosts", *SAFETY, system="The system under test. Default: the one in RUN's plan.")
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print bisect.json instead of a table.")
+@click.option("--json", "as_json", is_flag=True, help="Print bisect.json and its folder.")
 @QUIET
 @VERBOSE
 def bisect(
@@ -137,13 +139,14 @@ def _search(
     from onethrone.harness.series.runner import resumable
 
     progress = Progress(quiet=quiet)
+    progress.announce(f"testing {bisection.promise} in up to {len(bisection.releases)} releases of {bisection.system}")
     with resumable(run_folder, NAME, "bisection", progress, trust_of(options), jobs) as series:
         BisectRunner(series, plan, bisection, progress).run()
 
 
 def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -> int:
     """Print the answer, and return the exit code."""
-    from onethrone.harness.experiments.bisect.bisection import table
+    from onethrone.harness.experiments.bisect.bisection import rows
 
     answer = bisection.answer()
     if as_json:
@@ -151,8 +154,10 @@ def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -
             json.dumps({**bisection.to_dict(), "folder": str(run_folder.path), "report": str(run_folder.report)})
         )
     else:
-        sentence = f"{answer.sentence}." + (f" {answer.confidence}." if answer.confidence else "")
-        click.echo(f"{table(bisection)}\n\n{sentence}\n{run_folder.report}")
+        path, more = folders.resolve(run_folder.path), str(min(RUNS_MAX, 3 * bisection.runs_per_release))
+        again = shlex.join(["onethrone", "bisect", "--resume", str(path), "--runs", more])
+        headline = colored(f"{answer.sentence}.", bool(answer.release) or "unknown")
+        click.echo(with_rows(headline, [*rows(bisection), ("Report", str(path / "report.html")), ("Next", again)]))
     return exit_codes.VALID if answer.release else exit_codes.UNKNOWN
 
 

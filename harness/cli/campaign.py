@@ -229,9 +229,7 @@ def _start(options: _Options) -> int:
     _check_cluster(plan, options)
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
-    names = dict.fromkeys(plans.system_label(target.system_name) for target in plan.targets)
-    hosts = join_with_and(list(dict.fromkeys(plan.hosts.ensembles)))
-    progress.announce(f"testing {join_with_and(list(names))} on {hosts} for {durations.text(plan.length_s)}")
+    progress.announce(_opening(plan))
     for line in speeds:
         progress.log(line)
     for target in expected.targets:
@@ -240,6 +238,14 @@ def _start(options: _Options) -> int:
         plan = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options)
+
+
+def _opening(plan: plans.CampaignPlan) -> str:
+    """Such as "testing etcd for 8 h".  Only the user's own hosts are worth naming."""
+    names = dict.fromkeys(plans.system_label(target.system_name) for target in plan.targets)
+    own = [hosts for hosts in dict.fromkeys(plan.hosts.ensembles) if not provisioners.parse(hosts).provisioned]
+    hosts = f" on {join_with_and(own)}" if own else ""
+    return f"testing {join_with_and(list(names))}{hosts} for {durations.text(plan.length_s)}"
 
 
 def _check_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
@@ -291,7 +297,7 @@ def _resume(options: _Options) -> int:
 
 
 def _print_forecast(expected: forecast.Forecast, as_json: bool, speeds: Sequence[str] = ()) -> int:
-    lines = [*forecast.describe(expected), *speeds]
+    lines = [*forecast.describe(expected, verbose=current().verbose), *speeds]
     click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(lines))
     return exit_codes.VALID
 

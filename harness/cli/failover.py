@@ -23,6 +23,7 @@ from onethrone.harness.cli.options import (
     with_system,
 )
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.progress import Progress, current
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option
 from onethrone.harness.plan.file import own_copy
@@ -37,7 +38,9 @@ from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
+    from onethrone.harness.experiments.failover.baseline import Baseline
     from onethrone.harness.experiments.failover.measurement import FailoverPlan
+    from onethrone.harness.experiments.failover.metrics import Failover
 
 NAME = "failover"
 """The folder of all measurements in the results."""
@@ -98,7 +101,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
 )
 @click.option("--resume", is_flag=True, help="Continue the measurement in FOLDER. Default: the latest one.")
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print failover.json and its folder, not a table.")
+@click.option("--json", "as_json", is_flag=True, help="Print failover.json and its folder.")
 @QUIET
 @VERBOSE
 def failover(
@@ -127,38 +130,19 @@ def failover(
       onethrone failover --store etcd --candidate ./my-operator
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C
     """
-    from onethrone.harness.common.progress import Progress
-    from onethrone.harness.experiments.failover import metrics, report
-    from onethrone.harness.experiments.failover.baseline import Baseline
-    from onethrone.harness.experiments.failover.measurement import Measurement, check, load_failover_plan
+    from onethrone.harness.experiments.failover.measurement import Measurement, check
     from onethrone.harness.series.runner import resumable
 
-    before = None
-    if baseline is not None:
-        file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
-        before = Baseline(metrics.load(file, "--baseline"), str(file))
+    before = _baseline(baseline) if baseline is not None else None
     given = str(options.get("system", ""))
     given = ",".join(dict.fromkeys(map(str, system_option.ensembles(given)))) if given else ""
     options = with_system(options | {"system": given} if given else options)
     if resume:
-        conflicts = [name for name in _FIXED_OPTIONS if name in options]
-        if faults is not None:
-            conflicts.append("faults")
-        if conflicts:
-            raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
-        path = _latest(folder, results)
-        plan = load_failover_plan(path, rounds, trust_of(options))
-        if budget_s and not plan.sized_faults:
-            raise UsageError("this measurement began without --tolerance", remedy="Leave it out, or start a new one.")
-        plan = plan._replace(budget_s=budget_s or plan.budget_s)
+        path, plan = _resumed(folder, results, options, faults, rounds, budget_s)
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
-        spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
-        base, system = Plan(hosts=on_hosts(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
-        plan = _new_plan(system, (faults or "").split(","), rounds or (TOLERANCE_ROUNDS if budget_s else ROUNDS), base)
-        plan = _with_defaults(plan, "hosts" not in options, faults is None, given)
-        plan = _with_search(plan, budget_s, faults is None) if budget_s else plan
+        plan = _from_options(options, given, faults, rounds, budget_s)
     plan = _with_each_run(plan, lambda run: overridden(run, options))
     check(plan, before)
     plan = _with_each_run(plan, lambda run: with_consent(run, options))
@@ -167,13 +151,53 @@ def failover(
     progress = Progress(quiet=quiet)
     with resumable(run_folder, NAME, "measurement", progress, trust_of(options), jobs or 1) as series:
         result = Measurement(series, plan, progress, before).run()
-    if as_json:
-        click.echo(
-            json.dumps(json.loads((run_folder.path / metrics.FILE).read_bytes()) | {"folder": str(run_folder.path)})
-        )
-    else:
-        click.echo(f"{report.table(result)}\n\n{run_folder.report}")
+    _print(result, run_folder.path, as_json)
     return exit_codes.of(result.valid)
+
+
+def _baseline(path: Path) -> Baseline:
+    from onethrone.harness.experiments.failover import metrics
+    from onethrone.harness.experiments.failover.baseline import Baseline
+
+    file = folders.resolve(path)  # `latest` leads to this measurement as soon as it begins
+    return Baseline(metrics.load(file, "--baseline"), str(file))
+
+
+def _resumed(
+    folder: Path | None, results: Path, options: Options, faults: str | None, rounds: int | None, budget_s: float | None
+) -> tuple[Path, FailoverPlan]:
+    """The folder and the plan of the measurement to resume.  Raises UsageError."""
+    from onethrone.harness.experiments.failover.measurement import load_failover_plan
+
+    if conflicts := [name for name in _FIXED_OPTIONS if name in options] + ["faults"] * (faults is not None):
+        raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
+    path = _latest(folder, results)
+    plan = load_failover_plan(path, rounds, trust_of(options))
+    if budget_s and not plan.sized_faults:
+        raise UsageError("this measurement began without --tolerance", remedy="Leave it out, or start a new one.")
+    return path, plan._replace(budget_s=budget_s or plan.budget_s)
+
+
+def _from_options(
+    options: Options, given: str, faults: str | None, rounds: int | None, budget_s: float | None
+) -> FailoverPlan:
+    """The plan of a new measurement, of the systems as they were `given`.  Raises UsageError."""
+    spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
+    base, system = Plan(hosts=on_hosts(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
+    plan = _new_plan(system, (faults or "").split(","), rounds or (TOLERANCE_ROUNDS if budget_s else ROUNDS), base)
+    plan = _with_defaults(plan, "hosts" not in options, faults is None, given)
+    return _with_search(plan, budget_s, faults is None) if budget_s else plan
+
+
+def _print(result: Failover, folder: Path, as_json: bool) -> None:
+    from onethrone.harness.experiments.failover import metrics, report
+
+    if as_json:
+        click.echo(json.dumps(json.loads((folder / metrics.FILE).read_bytes()) | {"folder": str(folder)}))
+        return
+    if current().verbose:
+        click.echo(f"{report.table(result)}\n")
+    click.echo(report.ending(result, folders.resolve(folder)))
 
 
 def _with_each_run(plan: FailoverPlan, change: Callable[[Plan], Plan]) -> FailoverPlan:

@@ -13,8 +13,9 @@ from pathlib import Path
 import click
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli.options import JSON, RunPath
+from onethrone.harness.cli.options import JSON, VERBOSE, RunPath
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.progress import current
 from onethrone.harness.results.verdict_file import saved_promises
 
 
@@ -27,6 +28,7 @@ from onethrone.harness.results.verdict_file import saved_promises
 @click.option("--until", metavar="TIME", help="Stop at this time or line, and print the server's full state.")
 @click.option("--bug", metavar="NAME|none", help="Replay with this planted bug, or with none. Default: as in the run.")
 @JSON
+@VERBOSE
 def replay(
     run: Path,
     server: str | None,
@@ -68,11 +70,7 @@ def replay(
         return exit_codes.VALID if same else exit_codes.INVALID
 
     result = replay_run(run, server, planted_bug, saved_promises(run))
-    if as_json:
-        click.echo(json.dumps(result.to_json()))
-    else:
-        for line in result.lines():
-            click.echo(line)
+    click.echo(json.dumps(result.to_json()) if as_json else result.text(verbose=current().verbose))
     if result.differences or result.verdict_same is False:
         return exit_codes.INVALID
     if result.damaged:

@@ -19,7 +19,7 @@ from onethrone.harness.cli.options import (
     with_system,
 )
 from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import Progress, current
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import read
@@ -115,7 +115,7 @@ def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:
     from onethrone.harness.runs import dry_run
     from onethrone.harness.runs.scheduling import run_schedule
 
-    result = dry_run.dry_run(plan, foreign=foreign)
+    result = dry_run.dry_run(plan, foreign=foreign, verbose=current().verbose)
     click.echo(result.schedule.to_json() if as_json else result.text)
     for weakness in run_schedule.weaknesses(plan):
         click.echo(f"warning: {weakness}", err=True)

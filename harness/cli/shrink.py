@@ -33,8 +33,9 @@ from onethrone.harness.cli.options import (
     flags,
     jobs_option,
 )
-from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common import durations, exit_codes, signals
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.terminal import Row, colored, with_rows
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.options import Options
@@ -52,6 +53,8 @@ from onethrone.nemesis import schedule as schedules
 if TYPE_CHECKING:
     from onethrone.harness.experiments.suspects import Suspects
     from onethrone.harness.results.folder import RunFolder
+    from onethrone.harness.results.shrink_file import ShrunkOnHosts
+    from onethrone.harness.shrink.run import ShrinkResult
 
 NAME = "shrunk"
 
@@ -194,6 +197,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
     progress = Progress(quiet=options.quiet)
+    progress.announce(f"shrinking {options.run} in the simulator")
     with (
         signals.handled(signals.TERMINATING, _Interrupt()),
         progress.as_current(),
@@ -214,15 +218,38 @@ def _in_simulator(options: _Options, folder: Path) -> int:
         paths = {"folder": str(folder), "test": str(shrunk.test), "schedule": str(folder / "schedule.json")}
         click.echo(json.dumps(shrunk._asdict() | paths))
     else:
-        click.echo(
-            f"{plural(shrunk.faults_before, 'fault')} -> {shrunk.faults}: {shrunk.promise} is broken on "
-            f"{shrunk.servers} servers, after {plural(shrunk.runs, 'run')} in {shrunk.took_s:g} s"
-        )
-        click.echo(shrunk.story)
-        click.echo(report_in(folder) or folder)
-        click.echo(f"test:  {shrunk.test}")
-        click.echo(f"again: onethrone simulate --schedule {shlex.quote(str(folder))}")
+        again = shlex.join(["onethrone", "simulate", "--schedule", str(folder)])
+        steps = [f"pytest {shlex.quote(str(shrunk.test))}", again if progress.verbose else ""]
+        _conclude(shrunk, shrunk.complete, folder, [], steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
+
+
+def _conclude(
+    shrunk: ShrinkResult | ShrunkOnHosts, is_complete: bool, run: Path, rows: list[Row], steps: list[str], quiet: bool
+) -> None:
+    """Print the story of the smallest case's failing `run`, and the result with more `rows`."""
+    from onethrone.harness.report.next_steps import story_of
+    from onethrone.harness.results import verdict_file
+
+    with warn_on_error(f"{run}: the story cannot be told"):
+        if not quiet and (story := story_of(run, shrunk.promise)):
+            click.echo(story.replace("\n", "\n  ") + "\n")
+    verdict = verdict_file.read(run / "results.json")
+    damage = (
+        [each.text for each in verdict.damage if catalog.promise_of(each.code) == shrunk.promise] if verdict else []
+    )
+    faults = f"{shrunk.faults} of {plural(shrunk.faults_before, 'fault')}"
+    headline = f"Shrunk: {shrunk.promise} is broken with {faults}, on {shrunk.servers} servers."
+    why = "it was interrupted" if shrunk.interrupted else "give it a larger --budget or more --runs"
+    rows = [
+        ("Damage", damage[:1]),
+        *rows,
+        ("Tested", f"{plural(shrunk.runs, 'run')} in {durations.text(shrunk.took_s)}"),
+        ("Not tested", "" if is_complete else f"smaller cases: {why}"),
+        ("Report", str(report_in(run) or run)),
+        ("Next", steps),
+    ]
+    click.echo(with_rows(colored(headline, is_complete or "unknown"), rows))
 
 
 def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
@@ -275,12 +302,14 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.plan import originals, written_schedule
     from onethrone.harness.plan.schema import host_names, hosts_of_services
     from onethrone.harness.plan.trust import Trust
-    from onethrone.harness.report.next_steps import story_of
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
     promises, suspects = _what_broke(options, schedule)
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)
+    progress.announce(
+        f"shrinking {plural(len(schedule.faults), 'fault')} on hosts, for up to {durations.text(options.budget)}"
+    )
     for notice in originals.notices(plan):
         progress.announce(notice)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
@@ -293,21 +322,12 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
     else:
-        faults, runs = plural(shrunk.faults_before, "fault"), plural(shrunk.runs, "run")
-        click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
-        click.echo(shrunk.rates)
-        with warn_on_error("its story cannot be told"):
-            click.echo(story_of(folder / "failing", shrunk.promise))
-        click.echo(report_in(folder / "failing") or folder / "failing")
-        if test:
-            click.echo(f"test:  {test}")
-        click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
-        click.echo(f"send:  onethrone pack {shlex.quote(str(folder))}")
-        for case in cases.values():
-            rate = f"{case.failures} of {plural(case.runs, 'run')}"
-            click.echo(
-                f"also:  {case.promise} breaks with {plural(len(case.faults), 'fault')}, in {rate}: {case.folder}"
-            )
+        rate = f"in {shrunk.case_failures} of {plural(shrunk.case_runs, 'run')}"
+        others = [f"{case.promise}, with {plural(len(case.faults), 'fault')}: {case.folder}" for case in cases.values()]
+        rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate), ("Also", others)]
+        again = f"pytest {shlex.quote(test)}" if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
+        steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]
+        _conclude(shrunk, shrunk.whole, folder / "failing", rows, steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 
 

@@ -8,7 +8,7 @@ import os
 import re
 import shlex
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,15 +16,17 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from onethrone.checker import catalog
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Valid
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Valid, format_duration
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.options import JSON, QUIET, RESULTS, VERBOSE, Duration, RunPath, dask_workers, flag
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress, current, time_left
-from onethrone.harness.report.conclusion import conclusion
+from onethrone.harness.common.terminal import Row, colored, with_rows
+from onethrone.harness.report.conclusion import LISTED_MAX, REASON_CHARS_MAX, conclusion
+from onethrone.harness.report.formatting import truncate
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.simulator.bug_search import (
@@ -39,7 +41,7 @@ from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
-from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
+from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
 
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
 SAVED_MAX = 10
 """Maximum number of failing seeds whose folders a sweep saves. The others are listed with their commands."""
 SHOWN_MAX = 20
+"""Maximum number of failing seeds that -v shows."""
 _GROUPS = re.compile(r"\d{1,3}(,\d{1,3})*(/\d{1,3}(,\d{1,3})*)*")
 _WEIGHTS = re.compile(r"\d{1,3}=\d{1,4}(,\d{1,3}=\d{1,4})*")
 
@@ -188,16 +191,19 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
 
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
+    progress.announce("looking for each planted bug that is not rare")
     with progress.as_current():
-        result = find_all_bugs(spec, seeds, options.workers, progress.announce, sizes)
-    return _conclude(options, result.valid, result.summary, result.to_json())
+        result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes)
+    return _conclude(options, result.valid, result.headline, result.rows, result.to_json())
 
 
-def _conclude(options: _Options, valid: Valid, text: str, result: dict[str, Any]) -> int:
-    """Report the result of many runs, and return its exit code."""
-    click.echo(json.dumps(result) if options.as_json else text)
+def _conclude(
+    options: _Options, valid: Valid, headline: str, rows: Callable[[bool], list[Row]], result: dict[str, Any]
+) -> int:
+    """Report the result of many runs, and return its exit code.  `rows` takes whether to give all details."""
+    click.echo(json.dumps(result) if options.as_json else with_rows(colored(headline, valid), rows(current().verbose)))
     if options.ci:
-        options.ci.write_verdict(valid, text)
+        options.ci.write_verdict(valid, with_rows(headline, rows(True)))
     return exit_codes.of(valid)
 
 
@@ -207,10 +213,8 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, op
     with progress.working(f"looking for {saver.spec.bug}", at_most_s=budget_of(saver.spec)):
         search = find_bug(saver.spec, range(SEED_MAX), sizes)
     if search.seed is None:
-        text = (
-            f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
-        )
-        return _conclude(options, "unknown", text, BugSearchResults((search,)).to_json())
+        result = BugSearchResults((search,))
+        return _conclude(options, result.valid, result.headline, result.rows, result.to_json())
     progress.log(f"{search.description} of a core")
     saver.spec = saver.spec._replace(servers=search.servers)
     return _run_one(saver, search.seed, options)
@@ -278,11 +282,12 @@ class _RunSaver:
         recipe = self.spec.recipe(seed)._replace(parameters=self._source.parameters_for(seed))
         return recipe.run_and_save(self._results, NAME)
 
-    def command(self, seed: int) -> str:
-        """The command that repeats a seed. It omits what the source run already implies."""
+    def command(self, seed: int | range) -> str:
+        """The command that runs one seed, or many. It omits what the source run already implies."""
         spec, source = self.spec, self._source.settings
         settings = spec.settings
-        argv = ["onethrone", "simulate", "--seed", str(seed), "--servers", str(spec.servers)]
+        seeds = ["--seeds", f"{seed.start}:{seed.stop}"] if isinstance(seed, range) else ["--seed", str(seed)]
+        argv = ["onethrone", "simulate", *seeds, "--servers", str(spec.servers)]
         if self._schedule_path is not None:
             argv += ["--schedule", str(self._schedule_path)]
         if settings.duration_s != source.duration_s:
@@ -317,6 +322,10 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     total = len(numbers) if isinstance(numbers, range) else None
     watch = functools.partial(_show_tally, progress, total, until)
     sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=watch)
+    planted = f", with the planted bug {saver.spec.bug}" if saver.spec.bug else ""
+    progress.announce(
+        f"simulating {plural(total, 'seed') if total else 'seeds'} on {saver.spec.servers} servers{planted}"
+    )
     with progress.task(total):
         tally = sweep.run()
     if tally.valid is True and not tally.failovers and saver.spec.schedule is None:
@@ -324,14 +333,13 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     with progress.as_current():
         saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
-    return _conclude(options, tally.valid, _format_sweep(result), result)
+    rows = functools.partial(_sweep_rows, tally, result, _next_command(saver, tally, saved, numbers))
+    return _conclude(options, tally.valid, _headline(tally), rows, result)
 
 
 def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:
     seeds = f"{tally.runs} of {plural(total, 'seed')}" if total else plural(tally.runs, "seed")
-    pace = f"{tally.runs / (tally.wall_s or 1):.1f} seeds/s"
-    failing = tally.runs - tally.counts[True]
-    text = f"{seeds}, {pace}, {_format_length(tally.seconds)} simulated, {failing} failing"
+    text = f"{seeds}, {tally.runs - tally.counts[True] or 'none'} failing"
     about_s = max(1.0, tally.wall_s * (total - tally.runs) / tally.runs) if total and tally.runs else None
     progress.update(text, tally.runs, time_left(about_s, None if until_s is None else until_s - tally.wall_s))
 
@@ -377,7 +385,7 @@ def _sweep_json(
         }
     return {
         "valid": tally.valid,
-        "summary": _summary(tally),
+        "summary": f"{_headline(tally)} {tally.longest.sentence}".rstrip(),
         "seeds": runs,
         "failovers": tally.failovers,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
@@ -411,61 +419,62 @@ def _sweep_json(
     }
 
 
-def _summary(tally: SweepTally) -> str:
-    return f"{_verdict_line(tally)} {tally.longest.sentence}".rstrip()
-
-
-def _verdict_line(tally: SweepTally) -> str:
-    totals = f"{plural(tally.runs, 'seed')}, {_format_length(tally.seconds)} of simulated time"
+def _headline(tally: SweepTally) -> str:
+    seeds = plural(tally.runs, "seed")
     if tally.valid is False:
-        promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))
-        return f"Invalid: {tally.counts[False]} of {totals}: {promises}."
+        promises = join_with_and([promise for promise, _ in tally.broken.most_common()])
+        return f"Invalid: {tally.counts[False]} of {seeds} broke {promises}."
     if tally.valid == "unknown":
-        reasons = [*tally.problems]
-        if tally.counts["unknown"]:
-            first = next((result for result in tally.failing), None)
-            reason = f" (seed {first.seed}: {first.summary.strip().splitlines()[-1]})" if first else ""
-            reasons.append(f"{plural(tally.counts['unknown'], 'run is', 'runs are')} unknown{reason}")
-        return f"Unknown: {'; '.join(reasons) or 'nothing was run'} ({totals})."
+        unknown = [f"{tally.counts['unknown']} of {seeds} got no verdict"] if tally.counts["unknown"] else []
+        return f"Unknown: {'; '.join([*tally.problems, *unknown]) or 'nothing was run'}."
     tested = f" in {plural(tally.failovers, 'failover')}" if tally.failovers else ", but no failover was tested"
-    return f"Valid: {totals}, and every promise was kept{tested}."
+    return f"Valid: {seeds} broke no promise{tested}."
 
 
-def _format_sweep(result: dict[str, Any]) -> str:
-    """Format the `--json` result of a sweep for a terminal."""
-    lines = [result["summary"]]
-    if result["valid"] is False:  # otherwise the summary has them
-        lines += [f"also: {problem}" for problem in result["problems"]]
-    if not result["seeds"]:  # there are no statistics
-        return "\n".join(lines)
-    for code, seeds in result["codes"].items():
-        lines.append(f"{code} in {plural(seeds, 'seed')}: {catalog.title_of(code)}")
-    for promise, share in result["reproduced"].items():
-        low, high = share["interval_95"]
-        lines.append(
-            f"{promise} broke in {share['runs']} of {plural(share['of'], 'run')}: {100 * (share['share'] or 0):.1f} % "
-            f"(95 % interval {100 * low:.1f} to {100 * high:.1f} %)"
-        )
-    if result["canary"]["runs"]:
-        of = plural(result["canary"]["runs"], "run")
-        lines.append(f"canary: a planted bug was found in {result['canary']['found']} of {of}")
-    lines.append(
-        f"{result['seeds_per_s']} seeds/s, {result['simulated_s_per_s']} simulated seconds a second on "
-        f"{plural(result['workers'], 'worker')} ({result['simulated_s_per_core_s']} on one core), {result['wall_s']} s"
-    )
+def _next_command(saver: _RunSaver, tally: SweepTally, saved: dict[int, Path], seeds: Iterable[int]) -> str:
+    if tally.failing:
+        first = tally.failing[0]
+        can_shrink = first.valid is False and first.seed in saved
+        return shlex.join(["onethrone", "shrink", str(saved[first.seed])]) if can_shrink else saver.command(first.seed)
+    if tally.valid is True and isinstance(seeds, range) and seeds.stop + len(seeds) <= SEED_MAX:
+        return saver.command(range(seeds.stop, seeds.stop + len(seeds)))
+    return ""
+
+
+def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, verbose: bool) -> list[Row]:
+    """For a terminal.  `result` is what `--json` prints."""
+    failing, listed = result["failing"], None if verbose else LISTED_MAX
+    damage = [f"{catalog.title_of(code)} ({plural(seeds, 'seed')})" for code, seeds in result["codes"].items()]
+    reasons = [f"seed {one.seed}: {one.summary.strip().splitlines()[-1]}" for one in tally.failing[:1]]
+    outage_s, saved = tally.longest.leaderless_s, next((one["run"] for one in failing if one["run"]), None)
+    return [
+        ("Reason", [truncate(reason, REASON_CHARS_MAX) for reason in reasons] if tally.valid == "unknown" else ""),
+        ("Damage", damage[:listed]),
+        ("Also", tally.problems if tally.valid is False else ""),
+        ("Rate", [_rate(*item) for item in result["reproduced"].items()][:listed]),
+        ("Outage", f"at most {format_duration(outage_s)} without a leader" if outage_s and not failing else ""),
+        ("Tested", f"{plural(tally.runs, 'seed')}, {_format_length(tally.seconds)} of simulated time"),
+        *(_sweep_details(result) if verbose and tally.runs else ()),
+        ("Report", str((saved and (report_in(Path(saved)) or saved)) or "")),
+        ("Next", next_command),
+    ]
+
+
+def _rate(promise: str, rate: dict[str, Any]) -> str:
+    low, high = (f"{100 * end:.0f}" for end in rate["interval_95"])
+    return f"{promise} in {rate['runs']} of {plural(rate['of'], 'run')} (95 % interval: {low} to {high} %)"
+
+
+def _sweep_details(result: dict[str, Any]) -> Iterator[Row]:
+    if (canary := result["canary"])["runs"]:
+        yield "Canary", f"a planted bug was found in {canary['found']} of {plural(canary['runs'], 'run')}"
+    yield "Pace", f"{result['seeds_per_s']} seeds/s on {plural(result['workers'], 'worker')}, for {result['wall_s']} s"
     if result["worker_deaths"]:
-        lost = plural(result["worker_deaths"], "batch lost its worker", "batches lost their worker")
-        lines.append(f"retried: {lost}")
-    more = result["counts"].get("false", 0) + result["counts"].get("unknown", 0) - len(result["failing"][:SHOWN_MAX])
-    if more > 0:
-        lines.append(f"{more} more than these failed (--json names the first {LISTED_MAX}):")
+        yield "Retried", plural(result["worker_deaths"], "batch lost its worker", "batches lost their worker")
     for failing in result["failing"][:SHOWN_MAX]:
-        lines.append(f"  seed {failing['seed']}: {failing['summary'].strip().splitlines()[0]}")
-        lines += [f"    {failure.strip().splitlines()[-1]}" for failure in failing["failures"]]
-        if failing["run"]:
-            lines.append(f"    saved: {failing['run']}")
-        lines.append(f"    again: {failing['repeat']}")
-    return "\n".join(lines)
+        failures = [failure.strip().splitlines()[-1] for failure in failing["failures"]]
+        summary = failing["summary"].strip().splitlines()[0]
+        yield f"Seed {failing['seed']}", [summary, *failures, failing["run"] or "", failing["repeat"]]
 
 
 # ---- parsing options -------------------------------------------------------------------------------------------------

@@ -38,10 +38,10 @@ if TYPE_CHECKING:
 LOG = logging.getLogger("onethrone")
 
 LINE_EVERY_S = 10.0
-LINE_EVERY_MAX_S = 300.0
+LINE_EVERY_MAX_S = 3600.0
 """Seconds between updates that are printed as lines: the time so far, within these limits.  With `verbose`, a tenth."""
-SHOWN_AFTER_S = 5.0
-"""Seconds before work that blocks gets a line, or is shown in place of the work around it."""
+SHOWN_AFTER_S, LINE_AFTER_S = 5.0, 20.0
+"""Seconds before work that blocks is shown in place of the work around it, and before it gets a line in a pipe."""
 REPEAT_AFTER_S = 30.0
 """Minimum seconds between lines that differ only in the time left."""
 REDRAW_EVERY_S = 0.1
@@ -242,8 +242,9 @@ class Progress:
                     bar.refresh()
             return
         least_s = REPEAT_AFTER_S if text == self._last_update else LINE_EVERY_S
-        pause_s = (self._shown_at - self._created) / (10 if self.verbose else 1)
-        if now - self._shown_at >= min(max(least_s, pause_s), LINE_EVERY_MAX_S):
+        divisor = 10 if self.verbose else 1
+        pause_s = max(least_s, (self._shown_at - self._created) / divisor)
+        if now - self._shown_at >= min(pause_s, LINE_EVERY_MAX_S / divisor):
             self._shown_at, self._last_update = now, text
             self.announce("; ".join(filter(None, [*text.splitlines(), left])))
 
@@ -273,11 +274,12 @@ class Progress:
                 ticker.join(BAR_AFTER_S)  # it may be stuck at a terminal that takes no output
 
     def _tick(self, outermost: Work, done: threading.Event) -> None:
-        if done.wait(BAR_AFTER_S if self.terminal else SHOWN_AFTER_S):
+        after_s = SHOWN_AFTER_S if self.terminal or self.verbose else LINE_AFTER_S
+        if done.wait(BAR_AFTER_S if self.terminal else after_s):
             return
         with self._bar_shown(None if outermost.share is None else 100):
             while not done.wait(TICK_S):
-                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= SHOWN_AFTER_S))[-1]
+                work = (outermost, *(work for work in self._works.copy() if work.elapsed_s >= after_s))[-1]
                 percent = None if work.share is None else int(100 * work.share)
                 self.update(work.text if percent is None else f"{work.text}: {percent} %", percent, work.left)
 

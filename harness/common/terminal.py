@@ -55,9 +55,17 @@ def colored(text: str, valid: bool | str) -> str:
     return text if os.environ.get("TERM", "dumb") in ("", "dumb") else f"{start}{text}{_RESET}"
 
 
-def with_rows(headline: str, rows: Iterable[tuple[str, str]]) -> str:
+Row = tuple[str, str | Iterable[str]]
+"""A label, and its text of one line or several."""
+
+
+def with_rows(headline: str, rows: Iterable[Row]) -> str:
     """How a command ends: a headline, and below it the label and the text of each row that has a text."""
-    return "\n".join([headline, *(f"  {label:<10}  {text}" for label, text in rows if text)])
+    lines = [headline]
+    for label, texts in rows:
+        own = filter(None, [texts] if isinstance(texts, str) else texts)
+        lines += [f"  {'' if number else label:<10}  {text}" for number, text in enumerate(own)]
+    return "\n".join(lines)
 
 
 class OutputLost(OSError):

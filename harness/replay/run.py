@@ -24,8 +24,8 @@ from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.common.terminal import Row, colored, with_rows
 from onethrone.harness.replay.server import JOURNAL, Difference, RecordedTransitions, ServerReplay, replay_host
-from onethrone.nemesis.formatting import join_names
 from onethrone.node.agent import agent
 
 EVENTS = "events.jsonl"
@@ -59,32 +59,28 @@ class Replay:
     def same(self) -> bool:
         return not self.differences and not self.damaged and self.verdict_same is not False
 
-    def lines(self) -> list[str]:
-        """Format the result for a terminal."""
-        width = max(map(len, [*(server.host for server in self.servers), *self.missing, *self.without]))
-        output = []
-        for server in self.servers:
-            parts = ((server.inputs, "input"), (server.starts, "start"), (server.transitions, "transition"))
-            counts = ", ".join(plural(*part) for part in parts)
-            status = "the same" if server.same else "DAMAGED" if server.damage else "DIFFERENT"
-            cut_count = plural(server.cut_short, "transition was", "transitions were")
-            cut = f"; {cut_count} cut short by a crash" if server.cut_short else ""
-            output.append(f"  {server.host:<{width}}  {status}: {counts}, {plural(server.effects, 'effect')}{cut}")
-        output += [f"  {host:<{width}}  unknown: there is no journal of it" for host in self.missing]
-        output += [f"  {host:<{width}}  not repeated: {name} keeps no journal" for host, name in self.without.items()]
-        for difference in self.differences:
-            output += ["", *difference.lines()]
-        output += ["", *self.damaged] if self.damaged else []
-        notes = [*self.notes, *(note for server in self.servers for note in server.notes)]
-        output += ["", "Notes:", *(f"  - {note}" for note in notes)] if notes else []
-        output += ["", self._summary()]
-        if self.verdict is not None:
-            same = f", the same {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
-            others = f" and the recorded ones of {join_names([*self.without])}" if self.without else ""
-            output.append(f"Judged again, from the repeated transitions{others}{same}: {self.verdict.summary}")
-            if self.verdict_same is False:
-                output.append("That is NOT the verdict on the recorded transitions.")
-        return output
+    def text(self, *, verbose: bool = False) -> str:
+        """For a terminal: the earliest difference, or with `verbose` each server's, and then the result."""
+        unreplayed = [f"{host}: there is no journal of it" for host in self.missing]
+        unreplayed += [f"{host}: {name} keeps no journal" for host, name in self.without.items()]
+        rows: list[Row] = [
+            ("Servers", map(_describe_server, self.servers) if verbose else ()),
+            ("Damage", self.damaged),
+            ("Verdict", self._judged_again(verbose)),
+            ("Not tested", unreplayed),
+            ("Notes", [*self.notes, *(note for server in self.servers for note in server.notes)]),
+        ]
+        ending = with_rows(colored(self._summary(), self.same and ("unknown" if self.missing else True)), rows)
+        shown = sorted(self.differences, key=lambda difference: difference.time_s or 0.0)[: None if verbose else 1]
+        return "\n\n".join([*("\n".join(difference.lines()) for difference in shown), ending])
+
+    def _judged_again(self, verbose: bool) -> list[str]:
+        if self.verdict is None:
+            return []
+        violations = f", with {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
+        word = {True: "valid", False: "invalid", "unknown": "unknown"}[self.verdict.valid]
+        same = "NOT that of the recorded transitions" if self.verdict_same is False else "the same"
+        return [f"{same}: {word}{violations}", self.verdict.summary if verbose else ""]
 
     def _summary(self) -> str:
         servers = plural(len(self.servers), "server")
@@ -125,6 +121,14 @@ class Replay:
             "verdict_same": self.verdict_same,
             "notes": self.notes,
         }
+
+
+def _describe_server(server: ServerReplay) -> str:
+    parts = {"input": server.inputs, "start": server.starts, "transition": server.transitions, "effect": server.effects}
+    counts = ", ".join(plural(count, noun) for noun, count in parts.items())
+    status = "the same" if server.same else "DAMAGED" if server.damage else "DIFFERENT"
+    cut = f"; {plural(server.cut_short, 'transition was', 'transitions were')} cut short by a crash"
+    return f"{server.host}: {status}: {counts}{cut if server.cut_short else ''}"
 
 
 def replay_run(

@@ -1,9 +1,9 @@
 """The verdict as a terminal shows it: a few short lines, like the end of pytest's output.
 
-    Invalid: pysyncobj broke the promise durability, and 1 more.
+    Invalid: pysyncobj broke the promises durability and unique-leader.
       Damage      Lost 35 of 164 acknowledged writes. Two leaders in term 1.
       Tested      12 faults of 7 kinds, 4 failovers, 164 writes
-      Not tested  a long cut
+      Not tested  a long partition
       Report      results/pysyncobj/20261230T180000Z/report.html
       Next        onethrone shrink results/pysyncobj/20261230T180000Z
 
@@ -29,14 +29,14 @@ from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 
 LISTED_MAX = 2
-"""Maximum number of kinds of damage, or of fault, that a line names."""
+"""Maximum number of kinds of damage or of fault, or of promises, that a line names."""
 REASON_CHARS_MAX = 300
 
 _MAIN_PROMISES = {"convergence": "a failover", "durability": "lost writes", "unique-leader": "two {leaders}"}
 """Those that are worth a word even if the system does not make them."""
 _UNTESTED_PROMISES = {
     "durability": "lost writes, since no write met a fault",
-    "gray-failures": "a lasting gray fault, such as a slow disk",
+    "gray-failures": "a server or link that stays slow",
     "stepping-down": "a {leader} that is cut off for long",
     "availability": "whether writes succeed again in time",
 }
@@ -67,9 +67,8 @@ def _result(verdict: Verdict) -> str:
         return verdict.headline.removesuffix(verdict.cost_text).strip().removesuffix(".") + "."
     loops = f" Also, {verdict.restart_loops}." if verdict.restart_loops else ""
     if verdict.valid is False:
-        worst, *others = dict.fromkeys(violation.promise for violation in verdict.worst_first)
-        more = f", and {len(others)} more" if others else ""
-        return f"Invalid: {verdict.subject} broke the promise {worst}{more}.{loops}"
+        broken = list(dict.fromkeys(violation.promise for violation in verdict.worst_first))
+        return f"Invalid: {verdict.subject} broke the promise{'s' * (len(broken) > 1)} {_listed(broken)}.{loops}"
     return f"Unknown: no verdict on {verdict.subject}. {doubts_of(verdict)[0].title}{loops}"
 
 
@@ -127,9 +126,9 @@ def _kept_all(verdict: Verdict) -> bool:
 
 
 def _untested(verdict: Verdict) -> Iterator[str]:
-    """The most important first."""
+    """The most important first.  Faults and scenarios that cannot apply to the system are left to the report."""
     promises = [result.name for result in verdict.results if result.status == "not tested"]
-    impossible, scenarios = verdict.untestable.faults, verdict.untestable.scenarios
+    scenarios = [name for name, reach in verdict.scenarios.items() if not (reach.reached or reach.impossible)]
     if verdict.valid == "unknown" and not verdict.failovers:
         yield "a failover"
     unjudged = {} if verdict.election == THROUGH_LEASE else verdict.untestable.promises
@@ -143,8 +142,6 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     )
     yield from (f"the promise {name}" for name in promises)
     if "long-cut" in scenarios:
-        yield "a long cut"
+        yield "a long partition"
     if scenarios:
-        yield f"{len(scenarios)} of {len(verdict.scenarios)} scenarios"
-    if impossible:
-        yield f"the fault{'s' * (len(impossible) > 1)} {_listed(list(impossible))}"
+        yield f"{plural(len(scenarios), 'more fault pattern')}, which a campaign tries"

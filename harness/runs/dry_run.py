@@ -50,8 +50,10 @@ class DryRun(NamedTuple):
     text: str
 
 
-def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
+def dry_run(plan: Plan, *, foreign: bool = False, verbose: bool = False) -> DryRun:
     """`foreign`: the plan contains more than data, and is not this user's.
+
+    Throwaway hosts and drawn faults are only summed up, unless it is `foreign` or `verbose`.
 
     Raises UsageError where a run would be refused for what is known by now.
     """
@@ -71,7 +73,11 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
     unsafe = [] if registry.is_compose(plan.system) and not foreign else unsafe  # it would list a file of our own
-    lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]
+    is_whole = verbose or foreign
+    lines = [*unsafe, *_describe_hosts(plan, system, ensemble)]
+    if is_whole or not host_spec(plan.hosts).provisioned:
+        lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
+    lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
     if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
@@ -81,9 +87,10 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")
         lines.append(f"At most {limit} may be down at a time (--max-down): faults wait until servers have rejoined.")
-    if fixed_schedule is None:
+    if fixed_schedule is None and is_whole:
         lines += ["", "Hosts that cannot do one of these faults get another schedule. To run exactly this one, save it"]
         lines.append("with --dry-run --json, and give the file to --schedule.")
+    lines += [] if is_whole else ["Nothing was done. Add -v for all details."]
     return DryRun(schedule, "\n".join(lines))
 
 
@@ -119,7 +126,7 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
         return attach(plan, Cluster(remotes, addresses, {}, privilege), directory, dry_run=True)
 
 
-def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
+def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble) -> Iterator[str]:
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
@@ -128,6 +135,9 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         command = " ".join(service.shell_commands.get("start", "").split()) or _one_line(service.argv)
         what = f"the image {service.container.image}" if service.container else command
         yield f"One more host runs the service {service.startup.name}: {what}"
+
+
+def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"
@@ -191,13 +201,19 @@ def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], 
         yield [kind for kind, reason in unsupported.items() if reason == why], why
 
 
-def _describe_schedule(schedule: Schedule) -> Iterator[str]:
+def _extent(schedule: Schedule) -> str:
     faults = plural(len(schedule.faults), "fault")
     if schedule.limit_s:
-        yield f"Up to {faults} in {schedule.limit_s:g} s, counted from the first leader on:"
-    else:
-        at_least = "at least " if schedule.conditional else ""
-        yield f"{faults} in {at_least}{schedule.duration_s:g} s, counted from the first leader on:"
+        return f"Up to {faults} in {schedule.limit_s:g} s"
+    return f"{faults} in {'at least ' if schedule.conditional else ''}{schedule.duration_s:g} s"
+
+
+def _sum_up(schedule: Schedule) -> str:
+    return f"{_extent(schedule)}: {', '.join(dict.fromkeys(fault.kind for fault in schedule.faults)) or 'none'}."
+
+
+def _describe_schedule(schedule: Schedule) -> Iterator[str]:
+    yield f"{_extent(schedule)}, counted from the first leader on:"
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {describe_fault(schedule, fault)}"
     yield ""

@@ -12,6 +12,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import working
+from onethrone.harness.common.terminal import Row
 from onethrone.harness.simulator.sweep import SweepSpec, make_pool
 from onethrone.node import bugs
 
@@ -57,15 +58,19 @@ class BugSearchResults(NamedTuple):
         return "unknown" if self.missed or not self.searches else True
 
     @property
-    def summary(self) -> str:
-        width = max((len(search.bug) for search in self.searches), default=0)
-        lines = [
-            f"{s.bug:{width}}  {s.promise:14}  "
-            + (s.description if s.seed is not None else f"NOT FOUND in {plural(s.runs, 'run')}")
-            for s in self.searches
+    def headline(self) -> str:
+        word, bugs_found = "Valid" if self.valid is True else "Unknown", len(self.searches) - len(self.missed)
+        return f"{word}: found {bugs_found} of {plural(len(self.searches), 'planted bug')}."
+
+    def rows(self, verbose: bool) -> list[Row]:
+        """For a terminal.  Of the bugs that were found, it names only the slowest, unless it is `verbose`."""
+        hits = sorted((search for search in self.searches if search.seed is not None), key=lambda hit: -hit.took_s)
+        lines = [f"{search.bug} breaks {search.promise}: {search.description}" for search in hits]
+        return [
+            ("Not found", [f"{search.bug}, in {plural(search.runs, 'run')}" for search in self.missed]),
+            ("Found", lines) if verbose else ("Slowest", lines[:1]),
+            ("Tested", plural(sum(search.runs for search in self.searches), "run")),
         ]
-        lines.append(f"{len(self.searches) - len(self.missed)} of {len(self.searches)} planted bugs were found.")
-        return "\n".join(lines)
 
     def to_json(self) -> dict[str, Any]:
         return {

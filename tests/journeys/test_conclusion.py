@@ -38,7 +38,16 @@ def test_a_verdict_is_short_and_leads_on(kind: str) -> None:
     assert {True: "Outage", False: "Damage", "unknown": "Reason"}[verdict.valid] in rows
     assert rows["Next"].startswith("onethrone ")
     assert not [name for name in verdict.untestable.promises if f"promise {name}" in output]
+    assert not [name for name in verdict.untestable.faults if name in rows.get("Not tested", "")]
+    assert all(name in result for name in verdict.broken) or len(verdict.broken) > 3
     assert "\x1b" not in output
+
+
+@pytest.mark.parametrize("command", ["run", "campaign"])
+def test_a_dry_run_is_short_unless_it_is_verbose(command: str) -> None:
+    words = (command, "--system", "etcd", "--hosts", "lab:3", "--dry-run")
+    brief, whole = (len(onethrone(*words, *more).expect(0).stdout.splitlines()) for more in ((), ("-v",)))
+    assert brief <= 8 < whole
 
 
 def test_what_a_primary_lost_is_shown_although_it_is_valid() -> None:

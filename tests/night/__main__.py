@@ -245,7 +245,7 @@ class Trial:
             problems.append(
                 f"exit code, summary.json, title, junit.xml are {shown}, and not {expectation}: {summary['summary']}"
             )
-        if not terminal.startswith(summary["summary"]):
+        if not summary["summary"].startswith(terminal.partition("\n")[0]) or not terminal:
             problems.append(f"the terminal says {terminal[:200]!r}, and summary.json {summary['summary']!r}")
         ours = [run for run in counted if not run.canary]
         for word in ("valid", "invalid", "unknown", "aborted"):

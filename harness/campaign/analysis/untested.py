@@ -60,18 +60,15 @@ class Gap(NamedTuple):
     @property
     def what(self) -> str:
         """Such as "the faults delay and reorder"."""
-        return self._named(self.names)
+        names = join_with_and(list(self.names))
+        own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
+        return own.get(self.subject) or f"the {self.subject}{'s' if len(self.names) > 1 else ''} {names}"
 
     @property
     def brief(self) -> str:
-        """`what`, with only the first names."""
-        more = len(self.names) - NAMED_MAX
-        return self._named((*self.names[:NAMED_MAX], f"{more} more")) if more > 1 else self.what
-
-    def _named(self, shown: Sequence[str]) -> str:
-        names = join_with_and(list(shown))
-        own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
-        return own.get(self.subject) or f"the {self.subject}{'s' if len(self.names) > 1 else ''} {names}"
+        """`what`, or only a number if it has many names."""
+        nouns = {"fault": "kinds of fault", "scenario": "fault patterns"}.get(self.subject, f"{self.subject}s")
+        return f"{len(self.names)} {nouns}" if len(self.names) > NAMED_MAX else self.what
 
     def __str__(self) -> str:
         return f"{self.what}: {self.why}"

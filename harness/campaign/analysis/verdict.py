@@ -19,10 +19,11 @@ replaces it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from onethrone.checker.catalog import rank
+from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid, format_duration
 from onethrone.checker.summary import Summary, append_sentences, extend_headline
@@ -232,9 +233,9 @@ def _summary(
     return headline, append_sentences(head, *details.values())
 
 
-def costs(systems: Sequence[SystemResult]) -> str:
+def costs(systems: Sequence[SystemResult], describe: Callable[[FailoverCost], str] = FailoverCost.describe) -> str:
     """What the failovers of each primary cost, over all its runs."""
-    texts = [(system.label, cost.describe()) for system in systems if (cost := system.counts.failover_cost)]
+    texts = [(system.label, describe(cost)) for system in systems if (cost := system.counts.failover_cost)]
     return " ".join(f"{label}: {text}" if len(systems) > 1 else text for label, text in texts[:NAMED_MAX] if text)
 
 

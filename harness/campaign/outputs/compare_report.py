@@ -21,9 +21,9 @@ from onethrone.harness.campaign.outputs.compare import (
 )
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN, describe_after
 from onethrone.harness.campaign.outputs.report import page_of
-from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX, labeled
+from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX
 from onethrone.harness.common import files
-from onethrone.harness.common.terminal import colored, with_rows
+from onethrone.harness.common.terminal import Row, colored, with_rows
 from onethrone.harness.report.formatting import duration
 from onethrone.harness.results.folder import resolve
 
@@ -73,8 +73,10 @@ def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = Fa
     has_several = len(comparison.systems) > 1
     changes = [f"{system.name}: {system.outcome}" if has_several else system.outcome for system in changed[:SHOWN_MAX]]
     limits = [doubt for doubt in comparison.doubts if doubt not in comparison.summary][:1]
-    rows = labeled("Changes", _details(comparison) if verbose else changes)
-    rows += labeled("Limits", [*comparison.doubts, *comparison.notes] if verbose else limits)
+    rows: list[Row] = [
+        ("Changes", _details(comparison) if verbose else changes),
+        ("Limits", [*comparison.doubts, *comparison.notes] if verbose else limits),
+    ]
     for label, folder, side in zip(
         ("Before", "After"), (comparison.before, comparison.after), comparison.coverage, strict=True
     ):

@@ -4,7 +4,7 @@ Invalid: pysyncobj 0.3.14 failed in 2 of 30 runs.
   Failure g1  Lost 35 of 164 acknowledged writes.
               Smallest case: 1 fault on 3 servers (kill).
   Changes     Since 2026-12-30 21:00 UTC: 1 new failure (g1).
-  Tested      30 runs, 412 faults and 280 elections in 1 h
+  Tested      30 runs, 412 faults, 280 elections in 1 h
   Not tested  the fault disk-slow (never took effect)
   Report      results/nightly/20261231T210000Z/report.html
   Next        pytest results/nightly/20261231T210000Z/failures/g1/small/test
@@ -13,17 +13,17 @@ Invalid: pysyncobj 0.3.14 failed in 2 of 30 runs.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import format_duration
 from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import costs
-from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.common import durations
-from onethrone.harness.common.terminal import colored, with_rows
+from onethrone.harness.common.terminal import Row, colored, with_rows
 from onethrone.harness.results.folder import resolve
 
 if TYPE_CHECKING:  # the controller reads no runs
@@ -31,47 +31,29 @@ if TYPE_CHECKING:  # the controller reads no runs
     from onethrone.harness.campaign.analysis.results import CampaignResults
 
 SHOWN_MAX = 8
-"""Maximum number of systems in the status, and of failures and lost runs in the result."""
-Row = tuple[str, str]
-"""A label, and a text."""
+"""Maximum number of failures and of lost runs in the result."""
 
 
-def status(plan: CampaignPlan, totals: Totals) -> str:
-    """A line for each system, such as "etcd 3.4.23: 12 valid, 1 invalid (running h00014)"."""
-    names, lines = by_system.names(plan, totals), []
-    for target, counts in sorted(by_system.counts(plan, totals).items()):
-        numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown", "unconfirmed")}
-        verdicts = ", ".join(f"{count:,} {word}" for word, count in numbers.items() if count) or "no result yet"
-        doing = ", ".join(dict.fromkeys(_activities(totals, target)))
-        name = by_system.label(names[target], by_system.speedups(plan).get(target, 1))
-        lines.append(f"{name}: {verdicts} ({doing})" if doing else f"{name}: {verdicts}")
-    more = [f"and {len(lines) - SHOWN_MAX} more"] if len(lines) > SHOWN_MAX else []
-    waiting = [f"waiting for room: {totals.no_room}"] if totals.no_room else []
-    return "\n".join([*lines[:SHOWN_MAX], *more, *waiting])
-
-
-def _activities(totals: Totals, target: str) -> Iterator[str]:
-    jobs = [pending.job for pending in totals.pending.values() if pending.started]
-    runs = [job for job in jobs if job.is_run and job.target == target]
-    if ids := [job.id for job in runs if not job.canary]:
-        yield f"running {ids[0]}" + (f" and {len(ids) - 1} more" if ids[1:] else "")
-    for job in jobs:
-        if job.canary and job in runs:
-            yield "self-test"
-        elif job.kind == "shrink" and (group := totals.group(job.group)) and target in group.occurrences:
-            yield f"shrinking {job.group}"
+def status(totals: Totals) -> str:
+    """Such as "6 runs, all valid", or "13 runs, 1 invalid; shrinking g1"."""
+    counts, jobs = totals.overall, [pending.job for pending in totals.pending.values() if pending.started]
+    others = {word: getattr(counts, word) for word in ("invalid", "unknown", "unconfirmed")}
+    verdicts = ", ".join(f"{count:,} {word}" for word, count in others.items() if count)
+    runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all valid' if counts.valid > 1 else 'valid')}"
+    shrinking = join_with_and(list(dict.fromkeys(job.group for job in jobs if job.kind == "shrink")))
+    activities = [shrinking and f"shrinking {shrinking}", totals.no_room and f"waiting for room: {totals.no_room}"]
+    return "; ".join(filter(None, [runs if counts.completed else "no run has ended yet", *activities]))
 
 
 def result(results: CampaignResults, *, verbose: bool = False) -> str:
     """The verdict, each failure or else the longest outage, what changed, what was and was not tested, what next."""
     verdict, failures = results.verdict, results.failures
     shown = [about for about in failures if verbose or not about.failure.expected]
-    rows = [
-        row for about in shown[:SHOWN_MAX] for row in (_in_full(about, results) if verbose else _failure(about, shown))
-    ]
+    rows = [_in_full(about, results) if verbose else _failure(about, shown) for about in shown[:SHOWN_MAX]]
+    describe = FailoverCost.describe if verbose else FailoverCost.describe_briefly
     rows += [
         ("", f"The report has {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
-        ("Damage", "" if shown else costs(verdict.systems)),
+        ("Damage", "" if shown else costs(verdict.systems, describe)),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
@@ -83,12 +65,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
     return with_rows(colored(verdict.result, verdict.valid), rows)
 
 
-def labeled(label: str, texts: Iterable[str]) -> list[Row]:
-    """Only the first row has the label."""
-    return [("" if n else label, text) for n, text in enumerate(filter(None, texts))]
-
-
-def _failure(about: FailureDetails, shown: list[FailureDetails]) -> list[Row]:
+def _failure(about: FailureDetails, shown: list[FailureDetails]) -> Row:
     """The damage of its worst run, and its smallest case.  The verdict has the rate of an only failure."""
     failure, others = about.failure, [other.failure for other in shown if other is not about]
     sentences = [by_system.damage(failure.worst)[0]]
@@ -105,14 +82,12 @@ def _failure(about: FailureDetails, shown: list[FailureDetails]) -> list[Row]:
     if about.finding:
         fix = about.finding.fixed_in
         causes.append(f"It looks like a known bug{fix and f', fixed in {fix}'}.")
-    return labeled(f"Failure {failure.id}", map(" ".join, (sentences, causes)))
+    return f"Failure {failure.id}", map(" ".join, (sentences, causes))
 
 
-def _in_full(about: FailureDetails, results: CampaignResults) -> list[Row]:
+def _in_full(about: FailureDetails, results: CampaignResults) -> Row:
     failure, commands = about.failure, (f"{step.label}: {step.command}" for step in about.steps)
-    return labeled(
-        f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
-    )
+    return f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
 
 
 def _outage(results: CampaignResults) -> str:
@@ -144,11 +119,12 @@ def _tested(results: CampaignResults) -> str:
     if not runs:
         return ""
     numbers = {"run": runs, "fault": covered.verified(), "leadership" if covered.lease else "election": covered.epochs}
-    amounts = join_with_and([quantity(count, noun) for noun, count in numbers.items() if count])
+    amounts = ", ".join(quantity(count, noun) for noun, count in numbers.items() if count)
     others = {system.name for system in verdict.systems if system.word != "valid"}
     held = list(dict.fromkeys(system.name for system in verdict.systems if system.name not in others))
     passed = f"; {join_with_and(held)} passed" if held and verdict.valid is False else ""
-    return f"{amounts} in {durations.text(round(results.totals.active_s))}{passed}"
+    active_s = round(results.totals.active_s)
+    return f"{amounts} in {durations.text(active_s if active_s < 120 else 60 * round(active_s / 60))}{passed}"
 
 
 def _not_tested(results: CampaignResults) -> str:
@@ -172,13 +148,11 @@ def _details(results: CampaignResults) -> Iterator[Row]:
     for system in results.verdict.systems:
         known = results.known_errors.get(system.target)
         heading = f"{system.label}: {system.rate} failed. {system.outcome}"
-        yield from labeled(
-            system.word.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
-        )
-    yield from labeled("Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items()))
-    yield from labeled("Lost", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:]))
-    yield from labeled("Doubts", results.verdict.doubts)
-    yield from labeled("Not tested", (f"{gap.system}: {gap}" for gap in results.gaps))
+        yield system.word.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
+    yield "Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items())
+    yield "Lost", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
+    yield "Doubts", results.verdict.doubts
+    yield "Not tested", (f"{gap.system}: {gap}" for gap in results.gaps)
 
 
 def _next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:

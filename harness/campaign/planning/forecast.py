@@ -195,31 +195,32 @@ def refuse_if_too_short(expected: Forecast) -> None:
 def summary(target: TargetForecast) -> str:
     """One line: "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
-    on_hosts += ", times the labs that this machine carries" if target.per_lab else ""
+    on_hosts += ", in each lab" if target.per_lab else ""
     return f"{target.name}: {on_hosts}"
 
 
-def describe(expected: Forecast) -> Iterator[str]:
+def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
+    sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
+    size = f"{sizes} servers" if target.stores is None else f"{sizes} candidates, {plural(target.stores, 'store')}"
+    faults = plural(len(set().union(*target.fault_sets.values())), "kind")
+    yield f"{size}, {faults} of fault, {plural(len(target.judged), 'promise')}"
+    if target.uncommon:
+        yield f"only if the hosts can do them, and many cannot: {', '.join(target.uncommon)}"
+    if verbose:
+        yield from (f"fault set {name}: {', '.join(kinds)}" for name, kinds in target.fault_sets.items())
+        yield from (f"without {line}" for line in _by_reason(target.left_out))
+        yield f"judges: {', '.join(target.judged) or 'nothing'}"
+        yield from (f"does not judge {line}" for line in _by_reason(target.unjudged))
+
+
+def describe(expected: Forecast, *, verbose: bool = False) -> Iterator[str]:
     """The lines that `--dry-run` prints."""
-    yield f"In {durations.text(expected.length_s)}, if nothing fails:"
+    yield f"Dry run. In {durations.text(expected.length_s)}, if nothing fails:"
     for target in expected.targets:
-        yield ""
         yield summary(target)
-        sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
-        yield f"  servers: {sizes}" if target.stores is None else f"  candidates: {sizes}; stores: {target.stores}"
-        for name, kinds in target.fault_sets.items():
-            yield f"  fault set {name}: {', '.join(kinds)}"
-        yield from (f"  without {line}" for line in _by_reason(target.left_out))
-        if target.uncommon:
-            yield f"  only if the hosts can do them, and many cannot: {', '.join(target.uncommon)}"
-        yield f"  judges: {', '.join(target.judged) or 'nothing'}"
-        yield from (f"  does not judge {line}" for line in _by_reason(target.unjudged))
-    yield ""
+        yield from (f"  {line}" for line in _describe_target(target, verbose))
     if expected.canary:
         yield f"The canary, our own server with the planted bug {expected.canary}, runs first."
     if expected.shrink_all_s:
-        yield (
-            f"A failure is run again and shrunk on its hosts: for up to {durations.text(expected.shrink_each_s)} each, "
-            f"and {durations.text(expected.shrink_all_s)} in all."
-        )
-    yield "This was a dry run. The campaign first checks which faults the hosts can do, and that the servers start."
+        each, in_all = map(durations.text, (expected.shrink_each_s, expected.shrink_all_s))
+        yield f"Shrinking may take {each} for each failure, and {in_all} in all."

@@ -97,7 +97,7 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
             if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:
-                    with _scratch_folder(results) as folder, working(f"starting {target.name}", usually_s=USUALLY_S):
+                    with _scratch_folder(results) as folder, working("checking that the servers start"):
                         _start(plan, target, ensemble, folder)
                 except (UsageError, HarnessError) as error:
                     errors.append(_located(f"{target.name} cannot run on {ensemble}", error))

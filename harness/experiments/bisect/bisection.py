@@ -15,6 +15,7 @@ from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
+from onethrone.harness.common.terminal import Row
 from onethrone.harness.experiments.bisect.search import State, changes, miss_probability, next_to_try, releases_left
 from onethrone.harness.experiments.bisect.versions import Installer
 from onethrone.harness.series.record import Outcome
@@ -167,14 +168,19 @@ def load(folder: Path) -> Bisection:
         raise UsageError(f"{file}: it is damaged, so start a new bisection: {describe_json_error(error)}") from None
 
 
-def table(bisection: Bisection) -> str:
-    """One line per release."""
-    width = max(len(release.version) for release in bisection.releases)
-    lines = []
-    for release, state in zip(bisection.releases, bisection.states, strict=True):
-        counts = [plural(release.count("broken"), "run") + " broke it", f"{release.count('held')} held"]
-        counts += [f"{release.count('unknown')} unknown"] if release.count("unknown") else []
-        notes = [", ".join(counts)] if release.runs else ["skipped"] if release.skipped else []
-        notes += [release.why_unknown] if state == "unknown" else []
-        lines.append(f"  {release.version:{width}}  {state:7}  {': '.join(filter(None, notes))}".rstrip())
-    return "\n".join(lines)
+def rows(bisection: Bisection) -> list[Row]:
+    """For a terminal: the releases that were tried, and how sure the answer is."""
+    tried: dict[State, list[Release]] = {"bad": [], "good": [], "unknown": [], "untried": []}
+    for release in bisection.releases:
+        tried[bisection.state(release)].append(release)
+    bad = (f"{each.version} ({each.count('broken')} of {plural(len(each.runs), 'run')})" for each in tried["bad"])
+    good = (
+        f"{', '.join(release.version for release in tried['good'])} ({plural(bisection.runs_per_release, 'run')} each)"
+    )
+    sure = bisection.answer().sure
+    return [
+        ("Bad", ", ".join(bad)),
+        ("Good", good if tried["good"] else ""),
+        ("Unknown", [f"{release.version}: {release.why_unknown}" for release in tried["unknown"]]),
+        ("Confidence", "" if sure is None else f"{100 * sure:.0f} % that a bad release would have failed"),
+    ]

@@ -52,7 +52,7 @@ class BisectRunner:
         self._series = series
         self._plan = with_schedule(plan, str(series.folder / SCHEDULE))
         self._progress = progress
-        self._log = progress.announce
+        self._log = progress.log
         self._took_s: list[float] = []
         self._at_once = 1
         self._update()
@@ -72,6 +72,7 @@ class BisectRunner:
                     release.skipped = error.brief if isinstance(error, NoAct) else error.message
                     self._log(f"{release.version} is skipped: {release.skipped}")
                     self._update()
+                self._progress.announce(f"{release.version} is {self.bisection.state(release)}")
         return self.bisection
 
     def _try(self, release: Release, work: Work) -> None:

@@ -166,7 +166,8 @@ class Measurement:
                 continue
             self._running_since[measured.system] = time.monotonic()
             self._side_by_side = max(self._side_by_side, len(self._running_since))
-            yield Request(plan, schedule, shown=self._series.pool.size == 1)
+            is_watched = self._progress.verbose or self._progress.terminal is not None
+            yield Request(plan, schedule, shown=is_watched and self._series.pool.size == 1)
 
     def _run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> tuple[Plan, Schedule]:
         plan, schedule = schedules.run_of(measured.plan, missing, len(self._records(measured)) + 1)
@@ -178,7 +179,8 @@ class Measurement:
         self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float
     ) -> tuple[Plan, Schedule]:
         sizes = ", ".join(tolerance_report.phrase(fault, size) for fault, size in dict.fromkeys(probes))
-        self._progress.announce(f"{measured.system}: trying {sizes}; in all, {self._time_left(0.0)}")
+        self._progress.announce(f"{measured.system}: searching for its tolerance; in all, {self._time_left(0.0)}")
+        self._progress.log(f"{measured.system}: trying {sizes}")
         return schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
 
     def _count(self, ended: Ended) -> None:

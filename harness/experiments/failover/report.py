@@ -1,13 +1,17 @@
-"""A measurement for people: as a table for the terminal, and as a self-contained HTML page."""
+"""A measurement for people: as a few lines or a table for the terminal, and as a self-contained HTML page."""
 
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from onethrone.checker.plural import plural
+from onethrone.harness.common import durations
 from onethrone.harness.common.columns import aligned
+from onethrone.harness.common.terminal import Row, colored, with_rows
 from onethrone.harness.experiments.failover import tolerance_report
 from onethrone.harness.experiments.failover.metrics import (
     Comparison,
@@ -20,6 +24,7 @@ from onethrone.harness.experiments.failover.metrics import (
 )
 from onethrone.harness.experiments.failover.rounds import Outcome
 from onethrone.harness.experiments.failover.schedules import REPLACEMENTS
+from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import SHAPES
@@ -32,6 +37,7 @@ NAMES: dict[Metric, str] = {
     "failures": "rounds without a leader in time",
 }
 
+DAMAGE_CHARS_MAX = 120
 IN_TITLE = ("version", "sha256")
 """Settings that the title already covers."""
 
@@ -59,8 +65,7 @@ def headline(failover: Failover) -> str:
 
 
 def _slowest(failover: Failover) -> str:
-    place = int(set(failover.faults) <= set(REPLACEMENTS))  # these are about the time without writes
-    main = [(row, *row.distributions[place]) for row in failover.rows]
+    main = _main_times(failover)
     medians = [(times.median_ms, row.system, row.fault, metric) for row, metric, times in main if times]
     if not medians:
         return f"No time {NAMES[main[0][1] if main else 'without_leader']} could be measured"
@@ -94,10 +99,60 @@ def change(sample: Comparison) -> str:
     return f"{NAMES[sample.metric]}: {before} -> {after}, {sample.result} (p = {sample.p_value:.2g})"
 
 
+def ending(failover: Failover, folder: Path) -> str:
+    """The result in a few lines.  `table` and the page have the rest."""
+    samples = failover.compared.samples if failover.compared else []
+    worse = [f"{one.system}, {one.fault}, {change(one)}" for one in samples if one.result == "worse"]
+    remarks = [f"{row.system}, {row.fault}: {notes(row)}" for row in failover.rows if _has_trouble(row)]
+    rounds = sum(len(row.rounds) for row in failover.rows) + sum(len(one.probes) for one in failover.tolerances)
+    more = ["failover", "--resume", str(folder), "--rounds", str(2 * failover.rounds_per_fault)]
+    more += ["--tolerance", durations.notation(2 * failover.budget_s)] if failover.tolerances else []
+    command = ["check", str(folder / failover.broken[0].run)] if failover.broken else more
+    rows: list[Row] = [
+        ("Broken", [truncate(run.summary, DAMAGE_CHARS_MAX) for run in failover.broken[:1]]),
+        ("Worse", _first(worse)),
+        ("Tolerates", tolerance_report.tolerated(failover)),
+        ("Medians", (_medians(failover, system) for system in failover.systems)),
+        ("Longest", "" if worse or failover.tolerances else _longest(failover)),
+        ("Also", [*_first(remarks), failover.caveat]),
+        ("Tested", f"{plural(rounds, 'round')} on {failover.hosts}"),
+        ("Not tested", next(tolerance_report.unmeasured(failover), "")),
+        ("Report", str(folder / "report.html")),
+        ("Next", shlex.join(["onethrone", *command])),
+    ]
+    return with_rows(colored(f"{headline(failover)}.", failover.valid), rows)
+
+
+def _first(lines: list[str]) -> list[str]:
+    return [f"{lines[0]} (and {len(lines) - 1} more)"] if lines[1:] else lines
+
+
+def _has_trouble(row: FailoverRow) -> bool:
+    return any(outcome in row.counts for outcome in _OUTCOMES) or any(sample(row.rounds, "overlap"))
+
+
+def _main_times(failover: Failover) -> list[tuple[FailoverRow, Metric, Distribution | None]]:
+    place = int(set(failover.faults) <= set(REPLACEMENTS))  # these are about the time without writes
+    return [(row, *row.distributions[place]) for row in failover.rows]
+
+
+def _medians(failover: Failover, system: str) -> str:
+    own = [(row.fault, times) for row, _, times in _main_times(failover) if row.system == system]
+    medians = ", ".join(f"{fault} {duration(times.median_ms)}" for fault, times in own if times)
+    return medians and f"{system}: {medians}"
+
+
+def _longest(failover: Failover) -> str:
+    longest = [(times.max_ms, metric, row.system, row.fault) for row, metric, times in _main_times(failover) if times]
+    if not longest:
+        return ""
+    ms, metric, system, fault = max(longest)
+    return f"{duration(ms)} {NAMES[metric]}: {system}, {fault}"
+
+
 def table(failover: Failover) -> str:
-    """Everything for the terminal."""
-    lines = [*filter(None, [headline(failover) + ".", failover.caveat]), ""]
-    lines += tolerance_report.lines(failover)
+    """All figures, for `-v`."""
+    lines = tolerance_report.lines(failover)
     headings = ("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", "")
     lines += aligned([headings, *_rows(failover)], right=range(3, 9))
     lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
@@ -120,14 +175,14 @@ def _rows(failover: Failover) -> Iterator[tuple[str, ...]]:
 def _numbers(distribution: Distribution | None) -> tuple[str, ...]:
     if distribution is None:
         return "0", *["–"] * 5
-    durations = (
+    times_ms = (
         distribution.min_ms,
         distribution.median_ms,
         distribution.p90_ms,
         distribution.p99_ms,
         distribution.max_ms,
     )
-    return str(distribution.rounds), *map(duration, durations)
+    return str(distribution.rounds), *map(duration, times_ms)
 
 
 LOW_MS = 10.0

@@ -51,6 +51,19 @@ def headline(failover: Failover) -> str:
     return f"{system} can lose its leader to {phrase(fault, size)}"
 
 
+def tolerated(failover: Failover) -> Iterator[str]:
+    """For each system, the largest size of each fault that never cost it a leader."""
+    for system in failover.systems:
+        own = [tolerance for tolerance in failover.tolerances if tolerance.system == system]
+        if sizes := [f"{one.fault} {size_text(one.fault, one.leader.safe)}" for one in own if one.leader.safe]:
+            yield f"{system}: {', '.join(sizes)}"
+
+
+def unmeasured(failover: Failover) -> Iterator[str]:
+    """Each search without a round, and the reason."""
+    return (f"{one.system}, {one.fault}: {_why_not(failover, one)}" for one in failover.tolerances if not one.probes)
+
+
 def lines(failover: Failover) -> list[str]:
     """The table and its sentences for the terminal; empty without tolerances."""
     if not failover.tolerances:

@@ -9,7 +9,7 @@ from onethrone.checker.history import read
 from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path
-from onethrone.harness.common.terminal import colored
+from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.report.changes.incident_causes import ROOTS
 from onethrone.harness.report.changes.incident_file import Gap, Incident
 from onethrone.harness.report.changes.table import ChangeTable
@@ -22,7 +22,7 @@ from onethrone.harness.systems.logs.log_parsing import shorten
 
 ROWS_MAX = 16
 BRIEF_MAX = 3
-"""Maximum number of leaders, of further gaps, and of lines of proof in the brief text."""
+"""Maximum number of further gaps, and of lines of proof in the brief text."""
 NO_GUESS = "No fault is guessed: no line shows one that Onethrone can inject."
 _SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
 _SERIOUS |= {"store-denied", "failover-failed"}
@@ -41,20 +41,19 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
         "Proof": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
         "Cause": [*_cause_lines(gap, view)] if gap else [],
         "Also": [*_other_lines(gap, view)],
-        "Leaders": [_leaders(view)] if view.incident.leaders else [],
         "Read": [f"{files} of {view.system}, {view.span}"],
         "Doubt": [doubt] if is_invalid and doubt else [],
         "Unknown": [] if is_invalid else [f"Logs never prove a cluster valid. {doubt}".strip()],
         "Report": [str(report)] if report.is_file() else [],
         "Next": [steps_after_import(path)[0].command],
     }
-    lines = [f"{'' if n else f'{label}:':9}{text}" for label, texts in rows.items() for n, text in enumerate(texts)]
-    return "\n".join([colored(view.judgment if is_invalid else view.headline, verdict.valid), *lines]) + "\n"
+    return with_rows(colored(view.judgment if is_invalid else view.headline, verdict.valid), rows.items()) + "\n"
 
 
 def _cause_lines(gap: Gap, view: IncidentView) -> Iterator[str]:
+    """With the server's own line if that is an error, which may say more than we do."""
     yield view.wording.cause(gap)
-    if gap.cause not in ("start", "unknown") and gap.clues and gap.clues[0].line:
+    if gap.clues and gap.clues[0].line and gap.clues[0].kind in {*ROOTS, *_SERIOUS}:
         yield _quote(gap.clues[0].host, gap.clues[0].line)
 
 
@@ -77,15 +76,6 @@ def _other_lines(main: Gap | None, view: IncidentView) -> Iterator[str]:
     rows += [(gap.since, f"nobody led for {gap_length(gap)}. {wording.cause(gap)}") for gap in longest[:BRIEF_MAX]]
     yield from (f"{view.clock.second(time)} {text}" for time, text in sorted(rows))
     yield from filter(None, [wording.placeholders()])
-
-
-def _leaders(view: IncidentView) -> str:
-    leaders, labels = view.incident.leaders, view.incident.labels if len(view.incident.labels) > 1 else {}
-    texts = [f"{thousands(len(leaders) - BRIEF_MAX)} earlier"] if len(leaders) > BRIEF_MAX else []
-    for leader in leaders[-BRIEF_MAX:]:
-        group = visible(f" in {labels[leader.group]}") if leader.group in labels else ""
-        texts.append(f"{view.wording.leader(leader)}{group} from {view.clock.second(leader.since)}")
-    return ", ".join(texts)
 
 
 def _main_doubt(view: IncidentView, verdict: Verdict) -> str:

@@ -8,8 +8,9 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import tomli_w
@@ -107,73 +108,94 @@ def checked_tier(
 
     Raises UsageError.
     """
-    tier, is_bare = chosen_tier(file, logs, services), notation.is_compose_file(path)
-    describe = (
-        f"Run `onethrone system init --from {shlex.quote(_shown(path))}`, and in that file"
-        if is_bare
-        else "In this file,"
-    )
-    failures = [_failure(logs[name]) for name in exited]
+    tier, boot = chosen_tier(file, logs, services), _FirstBoot(file, path, logs, exited, services)
     if tier and not tier.format.standing_leader:
-        hint = f'{describe} list them as `members`, and add system = "{tier.format.name}"'
-        raise UsageError(
-            "\n".join([f"{tier} only decides the failover of other servers, and a run tests those", *failures]),
-            where=_shown(path),
-            remedy="Remove `members` and `init`."
-            if file.members
-            else f"Their logs show no start. If they run: {hint}.",
-        )
+        raise boot.only_deciders(tier)
     if tier is None or len(tier.voters) < tier.members_min:
-        seen = [str(each) for each in recognition.tiers(logs)]
-        problem = f"a cluster needs {tier.members_min if tier else 0} members, and the logs show only {'; '.join(seen)}"
-        if tier is None:
-            problem = "the services' logs show no election of a system that Onethrone knows"
-        if tier is None and (silent := recognition.by_format(logs.values())):
-            problem = f"the logs show {silent[0]}, but no election; a command may have to make them a cluster first"
-        samples = [f"{name} logs: {_sample(log)}" for name, log in logs.items() if name not in exited]
-        raise UsageError(
-            "\n".join([problem, *failures, *samples]),
-            where=_shown(path),
-            remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
-            + (" But first see why a service exited." if failures else "")
-            + (_BUFFERED if not any(log.lines for log in logs.values()) else ""),
-        )
-    if late := late_databases(file, tier, logs, services):
-        lines = {name: exit_reason(logs[name].lines) or _sample(logs[name]) for name in late if name not in exited}
-        samples = [f"{name} logs: {line}" for name, line in lines.items()]
-        raise UsageError(
-            "\n".join(
-                [f"the logs show {tier}, but the database on {join_names(late)} never came up", *failures, *samples]
-            ),
-            where=_shown(path),
-            remedy=f"See why it does not start. Or, to test {tier.format.title} alone: {describe} list its `members`.",
-        )
-    if missing := missing_members(file, tier, logs, services):
-        problem = f"the logs show {tier}; {join_names(missing)} may belong to it, but logged no role"
-        samples = [f"{name} logs: {_sample(logs[name])}" for name in missing if name not in exited]
-        raise UsageError(
-            "\n".join([problem, *failures, *samples]),
-            where=_shown(path),
-            remedy=f"{describe} list the `members`: all services that vote, and no others.",
-        )
-    if len(tier.leaders) > 1 and not (file.members or recognition.is_sharded(tier.format)):
-        raise UsageError(
-            f"{join_names(tier.leaders)} all lead, so they may be several clusters of {tier.format.title}",
-            where=_shown(path),
-            remedy=f"{describe} list the `members` of one cluster.",
-        )
-    servers = [one for one in services if one.name not in completed or logs[one.name].format]
-    others = {} if file.members else recognition.other_clusters(tier, logs, [] if file.system else servers)
-    if others:
-        choices = [_describe_choice(*cluster) for cluster in {str(tier): tier.members, **others}.items()]
-        quiet = [names[0] for names in others.values() if not (logs[names[0]].role or names[0] in exited)]
-        choices += [f"{name} logs: {_sample(logs[name])}" for name in quiet]
-        raise UsageError(
-            "\n".join(["the file seems to have several clusters, and a run tests only one", *choices, *failures]),
-            where=_shown(path),
-            remedy=f"{describe} set `members` to the one that you mean. No fault will hit the other services.",
-        )
+        raise boot.no_cluster(tier)
+    boot.require_all_members(tier)
+    boot.require_one_cluster(tier, completed)
     return tier
+
+
+class _FirstBoot(NamedTuple):
+    """What a first boot showed, and the errors that follow from it."""
+
+    file: SystemFile
+    path: Path
+    logs: Mapping[str, ServiceLog]
+    exited: Sequence[str]
+    services: Collection[Service]
+
+    @property
+    def _in_file(self) -> str:
+        """How a remedy begins that needs a system file."""
+        if not notation.is_compose_file(self.path):
+            return "In this file,"
+        return f"Run `onethrone system init --from {shlex.quote(_shown(self.path))}`, and in that file"
+
+    def _error(self, problem: str, remedy: str, samples: Iterable[str] = ()) -> UsageError:
+        failures = (_failure(self.logs[name]) for name in self.exited)
+        return UsageError("\n".join([problem, *failures, *samples]), where=_shown(self.path), remedy=remedy)
+
+    def _samples(self, names: Iterable[str]) -> list[str]:
+        return [f"{name} logs: {_sample(self.logs[name])}" for name in names if name not in self.exited]
+
+    def only_deciders(self, tier: Tier) -> UsageError:
+        hint = f'{self._in_file} list them as `members`, and add system = "{tier.format.name}"'
+        return self._error(
+            f"{tier} only decides the failover of other servers, and a run tests those",
+            "Remove `members` and `init`." if self.file.members else f"Their logs show no start. If they run: {hint}.",
+        )
+
+    def no_cluster(self, tier: Tier | None) -> UsageError:
+        if tier:
+            seen = "; ".join(map(str, recognition.tiers(self.logs)))
+            problem = f"a cluster needs {tier.members_min} members, and the logs show only {seen}"
+        elif silent := recognition.by_format(self.logs.values()):
+            problem = f"the logs show {silent[0]}, but no election; a command may have to make them a cluster first"
+        else:
+            problem = "the services' logs show no election of a system that Onethrone knows"
+        remedy = f"{self._in_file} fill in `members` and [patterns], or `init` if a command has to form the cluster."
+        remedy += " But first see why a service exited." if self.exited else ""
+        remedy += "" if any(log.lines for log in self.logs.values()) else _BUFFERED
+        return self._error(problem, remedy, self._samples(self.logs))
+
+    def require_all_members(self, tier: Tier) -> None:
+        """Raises UsageError."""
+        if late := late_databases(self.file, tier, self.logs, self.services):
+            logs = [self.logs[name] for name in late if name not in self.exited]
+            raise self._error(
+                f"the logs show {tier}, but the database on {join_names(late)} never came up",
+                f"See why it does not start. Or, to test {tier.format.title} alone: "
+                f"{self._in_file} list its `members`.",
+                [f"{log.name} logs: {exit_reason(log.lines) or _sample(log)}" for log in logs],
+            )
+        if missing := missing_members(self.file, tier, self.logs, self.services):
+            raise self._error(
+                f"the logs show {tier}; {join_names(missing)} may belong to it, but logged no role",
+                f"{self._in_file} list the `members`: all services that vote, and no others.",
+                self._samples(missing),
+            )
+
+    def require_one_cluster(self, tier: Tier, completed: Collection[str]) -> None:
+        """Raises UsageError."""
+        if self.file.members:
+            return
+        if len(tier.leaders) > 1 and not recognition.is_sharded(tier.format):
+            raise UsageError(
+                f"{join_names(tier.leaders)} all lead, so they may be several clusters of {tier.format.title}",
+                where=_shown(self.path),
+                remedy=f"{self._in_file} list the `members` of one cluster.",
+            )
+        servers = [one for one in self.services if one.name not in completed or self.logs[one.name].format]
+        if others := recognition.other_clusters(tier, self.logs, [] if self.file.system else servers):
+            choices = [_describe_choice(*cluster) for cluster in {str(tier): tier.members, **others}.items()]
+            raise self._error(
+                "\n".join(["the file seems to have several clusters, and a run tests only one", *choices]),
+                f"{self._in_file} set `members` to the one that you mean. No fault will hit the other services.",
+                self._samples(names[0] for names in others.values() if not self.logs[names[0]].role),
+            )
 
 
 def _describe_choice(description: str, members: list[str]) -> str:

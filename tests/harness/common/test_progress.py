@@ -117,7 +117,7 @@ def test_a_pipe_gets_the_innermost_work_that_lasts_and_nothing_of_quick_work(
     with display.working("quick"):
         pass
     assert capsys.readouterr().err == ""
-    for name in ("BAR_AFTER_S", "TICK_S", "SHOWN_AFTER_S", "LINE_EVERY_MAX_S"):
+    for name in ("BAR_AFTER_S", "TICK_S", "LINE_AFTER_S", "LINE_EVERY_MAX_S"):
         monkeypatch.setattr(progress, name, 0.01)
     with display.working("bisecting", usually_s=7500):
         with working("downloading", at_most_s=300):

@@ -119,7 +119,7 @@ def test_a_pipe_that_breaks_inside_the_program_is_no_reader_that_went_away(tmp_p
         main()
     """
     done = subprocess.run(
-        [sys.executable, "-c", begin, "simulate", "--seeds", "0:8", "--results", str(tmp_path)],
+        [sys.executable, "-c", begin, "simulate", "--seeds", "0:8", "--quiet", "--results", str(tmp_path)],
         capture_output=True, text=True, check=False, timeout=120,
     )  # fmt: skip
     assert done.returncode == 255

@@ -311,9 +311,25 @@ def test_the_99th_percentile_is_shown_from_200_rounds_on() -> None:
     assert [spread and spread.p99_ms for spread in spreads] == [None, 198]
 
 
+def test_the_ending_is_short_and_says_what_failed() -> None:
+    rows = (row([1200.0, 1300.0, math.inf], "etcd"), row([900.0, 2500.0, 1000.0], "etcd", "pause"))
+    assert report.ending(measured(*rows), Path("m")).splitlines() == [
+        "The longest median time without a leader is 1.25 s: etcd, kill.",
+        "  Medians     etcd: kill 1.25 s, pause 1.00 s",
+        "  Longest     2.50 s without a leader: etcd, pause",
+        "  Also        etcd, kill: 1 round without a leader in time",
+        "  Tested      6 rounds on lab:3",
+        "  Report      m/report.html",
+        "  Next        onethrone failover --resume m --rounds 6",
+    ]
+
+
 def test_table_and_page_say_what_failed() -> None:
     failover = measured(row([1200.0, 1300.0, math.inf]), row([0.0] * 3, "etcd", "one-way"))
-    for text in (report.table(failover), re.sub(r"<[^>]+>", " ", report.render(failover))):
+    for text in (
+        report.table(failover) + report.ending(failover, Path()),
+        re.sub(r"<[^>]+>", " ", report.render(failover)),
+    ):
         assert "The longest median time without a leader is 1.25 s: onethrone, kill" in text
         assert "1 round without a leader in time" in text
         assert "leader kept in 3 rounds" in text
@@ -370,7 +386,7 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     with Series(tmp_path, "measurement", Progress(quiet=True)) as series:
         result = Measurement(series, plan, Progress(quiet=True)).result()
     assert (result.valid is False, len(result.broken)) == (broken, int(broken))
-    assert report.table(result).startswith("Invalid: 1 run broke a promise.") == broken
+    assert report.ending(result, Path()).startswith("Invalid: 1 run broke a promise.") == broken
     assert (run / "report.html").is_file()
 
     monkeypatch.setattr(Measurement, "_take_turns", lambda *_: None)  # no run adds a round

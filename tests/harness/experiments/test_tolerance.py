@@ -236,7 +236,9 @@ def test_table_and_page_give_the_brackets_and_say_what_is_missing() -> None:
         searched(lambda _: probed(outcome="not verified"), fault="delay"),
         searched(lambda _: probed(outcome="starved"), steps=1, fault="disk-slow"),
     )
-    for text in (report.table(result), re.sub(r"<[^>]+>", " ", report.render(result))):
+    ending = report.ending(result, Path())
+    assert ("Tolerates   onethrone: pause 1.00 s" in ending, "Not tested  onethrone, delay: " in ending) == (True, True)
+    for text in (report.table(result) + ending, re.sub(r"<[^>]+>", " ", report.render(result))):
         words = " ".join(text.split())
         assert "onethrone can lose its leader to a pause of 1.20 s" in words
         assert "leader changes 1.00 s (0/3) 1.20 s (3/3) 1.20 s (3/3)" in words

@@ -146,7 +146,7 @@ def test_only_a_stall_that_matters_beside_the_lease_spoils_a_round(tmp_path: Pat
 def test_the_table_of_a_lease_has_takeovers_overlaps_and_kept_leases(tmp_path: Path) -> None:
     rounds = [*taken_over(20).rounds(tmp_path), *Run().acts("n2", 1).cuts("n2", 5, 6).rounds(tmp_path)]
     result = measured(metrics.row_of(rounds, system="x", title="X", settings={}, servers=4, fault="kill", lease=True))
-    assert report.table(result).startswith("The longest median time until a takeover is 5.00 s")
+    assert report.ending(result, Path()).startswith("The longest median time until a takeover is 5.00 s")
     for text in (report.table(result), report.render(result)):
         assert "overlap in 1 round; leader kept in 1 round" in text
         assert "without writes" not in text

@@ -202,7 +202,7 @@ def test_a_foreign_run_of_an_installed_system_on_throwaway_hosts_needs_no_trust(
 
 def test_what_an_option_replaces_needs_no_trust(onethrone: Command) -> None:
     folder = run_with(system="NAME.extra:X", hosts=THEIR_HOSTS | {"power_command": TOUCH})
-    code, output = onethrone("run", "--schedule", folder, "--hosts", "lab:3", "--system", "etcd", "--dry-run")
+    code, output = onethrone("run", "--schedule", folder, "--hosts", "lab:3", "--system", "etcd", "--dry-run", "-v")
     assert (code, "--trust" in output, "etcd --name=n1" in output) == (0, False, True), output
     assert not ran()
 

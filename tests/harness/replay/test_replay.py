@@ -128,7 +128,7 @@ def test_the_command_ends_with_0_and_prints_the_counts(recorded: Path) -> None:
     result = command(recorded)
     assert result.return_value == 0, result.output
     assert "The same: " in result.output
-    assert "Judged again, from the repeated transitions" in result.output
+    assert "Verdict     the same: " in result.output
     as_json = json.loads(command(recorded, "--json").output)
     assert as_json["same"] is True
     assert [server["host"] for server in as_json["servers"]] == ["n1", "n2", "n3"]
@@ -329,12 +329,12 @@ def test_the_servers_of_a_mixed_run_that_keep_no_journal_are_named_and_the_other
     (run / "n2" / "journal.jsonl").unlink()
     result = command(run)
     assert result.return_value == 0, result.output
-    assert "n2  not repeated: ZooKeeper 3.8.0 keeps no journal" in result.output
-    assert "Judged again, from the repeated transitions and the recorded ones of n2" in result.output
+    assert "Not tested  n2: ZooKeeper 3.8.0 keeps no journal" in result.output
+    assert "Verdict     the same: " in result.output
     (run / "n1" / "journal.jsonl").unlink()
     result = command(run)
     assert result.return_value == 2
-    assert "n1  unknown: there is no journal of it" in result.output
+    assert "n1: there is no journal of it" in result.output
 
 
 def test_what_cannot_be_replayed_gets_a_clear_error(run: Path, tmp_path: Path) -> None:

@@ -74,7 +74,7 @@ def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
 ) -> None:
     (tmp_path / "plan.toml").write_text(f'hosts.make = "lab:5"\nnemesis = {{ never = ["n3"], max_down = {planned} }}')
     with pytest.raises(SystemExit):
-        main(["run", "--plan", str(tmp_path / "plan.toml"), "--never", "n2", "--max-down", options, "--dry-run"])
+        main(["run", "--plan", str(tmp_path / "plan.toml"), "--never", "n2", "--max-down", options, "--dry-run", "-v"])
     output = capsys.readouterr().out
     assert [part[0] for part in output.split("\nn") if "(--never)" in part] == ["2", "3"]
     assert "At most 1 server may be down" in output
@@ -108,6 +108,10 @@ def test_a_dry_run_needs_no_consent_and_names_each_host_and_fault(capsys: pytest
     with pytest.raises(SystemExit):
         main([*argv, "--json"])
     schedule = schedules.parse(capsys.readouterr().out)
+    assert all(fault.kind in output for fault in schedule.faults)
+    with pytest.raises(SystemExit):
+        main([*argv, "-v"])
+    output = capsys.readouterr().out
     assert schedule.faults
     assert all(f"  {fault.id:<4} {fault.kind}" in output for fault in schedule.faults)
 

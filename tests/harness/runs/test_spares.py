@@ -110,7 +110,7 @@ def test_a_drawn_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_ex
     options = {"kinds": "replace-member,kill", "time_limit_s": 600}
     in_lab, on_own = (planned(resources, hosts=hosts, **options) for hosts in ("lab:3", "a,b,c,d"))
     assert dry_run(in_lab).schedule.spares == in_lab.hosts.spares
-    assert "n4:" in dry_run(in_lab).text.partition("is a spare")[0]
+    assert "n4:" in dry_run(in_lab, verbose=True).text.partition("is a spare")[0]
     assert len(all_hosts(in_lab)) > len(all_hosts(on_own))
     assert (host_names(on_own), dry_run(on_own).schedule.spares) == (("a", "b", "c"), 1)
 

@@ -88,7 +88,7 @@ def test_a_bug_that_is_not_found_leaves_the_search_unknown() -> None:
     search = find_bug(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
     assert (search.seed, search.runs) == (None, 0)
     assert BugSearchResults((search,)).valid == "unknown"
-    assert "NOT FOUND" in BugSearchResults((search,)).summary
+    assert BugSearchResults((search,)).rows(False)[0] == ("Not found", ["forgets-epoch, in 0 runs"])
 
 
 @pytest.mark.parametrize(

@@ -99,13 +99,12 @@ def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again
     code = simulate("--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet")
     output = capsys.readouterr().out
     assert code == 1
-    broke = re.search(r"epochs broke in (\d) of 3 runs: ([\d.]+) % \(95 % interval ([\d.]+) to ([\d.]+) %\)", output)
+    broke = re.search(r"Rate +epochs in (\d) of 3 runs \(95 % interval: (\d+) to (\d+) %\)", output)
     assert broke is not None
-    hits, share, low, high = (float(group) for group in broke.groups())
-    assert hits > 0
-    assert share == pytest.approx(100 * hits / 3, abs=0.05)
-    assert low < share <= high
-    assert output.splitlines()[-1].strip().startswith("again: onethrone simulate --seed ")
+    hits, low, high = map(int, broke.groups())
+    assert low < 100 * hits / 3 <= high
+    assert re.search(r"Next +onethrone shrink ", output.splitlines()[-1])
+    assert len(output.split()) <= 70
 
 
 def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_weights_and_observers(
@@ -141,13 +140,12 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
     with pytest.raises(SystemExit):
         main(["report", "results/latest"])
     assert f"onethrone simulate --schedule {run}<" in Path(run, "report.html").read_text()
-    for seeds in (["--seed", "0", "-v"], ["--seeds", "0:1", "--jobs", "1", "--quiet"]):
+    for seeds in (["--seed", "0", "-v"], ["--seeds", "0:1", "--jobs", "1", "-v"]):
         Path("results/latest").unlink()
         Path("results/latest").symlink_to(run.relative_to("results"))
         capsys.readouterr()
         assert simulate("--schedule", "results/latest", *seeds) == 1
-        repeated = capsys.readouterr().out.splitlines()[-1].strip()
-        assert repeated == f"again: onethrone simulate --seed 0 --servers 3 --schedule {run}"
+        assert f" onethrone simulate --seed 0 --servers 3 --schedule {run}\n" in capsys.readouterr().out
 
 
 # ---- interrupted -----------------------------------------------------------------------------------------------------
@@ -172,7 +170,7 @@ def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_proces
         finally:
             process.kill()
     # How many seeds ran depends on the machine, and one that failed outranks the interruption.
-    expected = {1: rb"Invalid: ", 2: rb"Unknown: it was interrupted \([1-9]\d* seeds?, "}
+    expected = {1: rb"Invalid: ", 2: rb"Unknown: it was interrupted"}
     assert process.returncode in expected
     assert re.match(expected[process.returncode], output), output
     assert "Traceback" not in errors.read_text()

@@ -17,12 +17,12 @@ from onethrone.checker.summary import LongestTimes
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.campaign.analysis.failure_details import kept
 from onethrone.harness.campaign.analysis.results import read as read_results
-from onethrone.harness.campaign.analysis.totals import read_totals
+from onethrone.harness.campaign.analysis.totals import Totals, read_totals
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
-from onethrone.harness.campaign.planning.plan import PLAN, Target, read
+from onethrone.harness.campaign.planning.plan import Target
 from tests.support.campaign_folders import counted_campaign, failing
 from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
@@ -236,12 +236,9 @@ def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_
     assert links == [["../../report.html"], []]
 
 
-def test_the_status_has_a_line_for_each_system(night: Path) -> None:
-    assert terminal.status(read(night / PLAN), read_totals(night)).splitlines() == [
-        "etcd 3.4.23: 1 valid",
-        "pysyncobj 0.3.16: 1 valid",
-        "pysyncobj 0.3.14: 1 valid, 2 invalid",
-    ]
+def test_the_status_counts_the_runs_of_all_systems(night: Path) -> None:
+    assert terminal.status(read_totals(night)) == "5 runs, 2 invalid"
+    assert terminal.status(Totals()) == "no run has ended yet"
 
 
 def test_a_journal_cannot_lead_the_report_out_of_its_campaign(night: Path) -> None:

@@ -45,10 +45,10 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 218, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd-fast: about 9 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
+    for words in ("etcd-fast: about 9 runs of 40 s on a,b,c", "  3 servers, ", "5 min in all"):
         assert words in out
     assert "and many cannot: dns, new-address\n" in out
-    _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run")
+    _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run", "-v")
     assert "without step-down: " in out
     assert "and many cannot" not in out
     assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]

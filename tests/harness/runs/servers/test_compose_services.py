@@ -94,7 +94,7 @@ def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(box: Sandbo
         names = {"etcd": registry.push(checked), "busybox": registry.push(images.busybox())}
         members = "".join(MEMBER.format(number=number, **names) for number in (1, 2, 3))
         (box.home / "compose.yaml").write_text(f"services:{members}{OTHERS.format(**names)}")
-        process = box.start_onethrone("run", "--system", "compose.yaml", "--schedule", "faults.toml")
+        process = box.start_onethrone("run", "--system", "compose.yaml", "--schedule", "faults.toml", "-v")
         output, errors = wait_for_exit(process, DEADLINE_S)
     result = subprocess.CompletedProcess(process.args, process.returncode, output, errors)
     assert_valid_unless_starved(result, box.home / "results")

@@ -117,7 +117,7 @@ def test_a_run_says_what_it_sends_and_assumes(
 
 
 def test_a_run_without_hosts_gets_three_candidates(project: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    code, output, _ = command(capsys, "run", "--store", "none", "--candidate", "python3 deep.py", "--dry-run")
+    code, output, _ = command(capsys, "run", "--store", "none", "--candidate", "python3 deep.py", "--dry-run", "-v")
     assert code == 0
     assert output.count("starts a candidate as nobody") == 3
 

@@ -33,7 +33,7 @@ def shown(*words: str) -> list[str]:
 
 
 def test_a_dry_run_shows_the_commands_of_the_file() -> None:
-    text = onethrone(*shown("run", "--set"), "--dry-run").expect(0).stdout
+    text = onethrone(*shown("run", "--set"), "--dry-run", "-v").expect(0).stdout
     assert "starts a server as nobody" in text
     assert "start: exec etcd --name n2 --data-dir data --initial-cluster n1=http://<n1>:2380,n2=" in text
     assert "[clients] command: python3 -u client.py true" in text
