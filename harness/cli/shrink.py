@@ -298,7 +298,7 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
-    from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
+    from onethrone.harness.experiments.shrink import CASES, Effort, shrink_on_hosts
     from onethrone.harness.plan import originals, written_schedule
     from onethrone.harness.plan.schema import host_names, hosts_of_services
     from onethrone.harness.plan.trust import Trust
@@ -323,7 +323,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
     else:
         rate = f"in {shrunk.case_failures} of {plural(shrunk.case_runs, 'run')}"
-        others = [f"{case.promise}, with {plural(len(case.faults), 'fault')}: {case.folder}" for case in cases.values()]
+        others = f"cases of {join_with_and(list(cases))}, in {folder / CASES}" if cases else ""
         rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate), ("Also", others)]
         again = f"pytest {shlex.quote(test)}" if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
         steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]

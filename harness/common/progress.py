@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 LOG = logging.getLogger("onethrone")
 
 LINE_EVERY_S = 10.0
-LINE_EVERY_MAX_S = 3600.0
+LINE_EVERY_MAX_S = 300.0 if os.environ.get("CI") else 3600.0  # some CI services end a job that is silent for 10 min
 """Seconds between updates that are printed as lines: the time so far, within these limits.  With `verbose`, a tenth."""
 SHOWN_AFTER_S, LINE_AFTER_S = 5.0, 20.0
 """Seconds before work that blocks is shown in place of the work around it, and before it gets a line in a pipe."""

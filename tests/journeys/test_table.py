@@ -78,7 +78,7 @@ def gives_the_verdict(result: CommandResult, run: Run) -> None:
     """It may follow a story."""
     lines = result.expect(run.code).stdout.splitlines()
     word = ("Valid", "Invalid", "Unknown")[run.code]
-    assert any(line.startswith(word) for line in lines)
+    assert any(line.lstrip().startswith(word) for line in lines)
 
 
 def writes_a_page(result: CommandResult, run: Run) -> None:

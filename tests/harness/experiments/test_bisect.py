@@ -155,6 +155,11 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     assert result["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
     assert tried == ["0.3.14"] * 2 + ["0.3.17"] * 3 + ["0.3.15"] * 2 + ["0.3.16"] * 2
     assert "0.3.16 is the first good release" in Path(result["report"]).read_text()
+    assert onethrone("--resume", *results) == 0
+    assert capsys.readouterr().out.splitlines()[1:3] == [
+        "  Bad         0.3.14 (2 of 2 runs), 0.3.15 (2 of 2 runs)",
+        "  Good        0.3.16, 0.3.17 (2 runs each)",
+    ]
 
 
 @pytest.mark.slow
