@@ -89,14 +89,14 @@ def test_the_folders_verdict_is_what_checking_its_history_gives(saved: tuple[Sim
     assert output == check(folder / "history.jsonl").to_dict() == run.verdict.to_dict()
 
 
-@pytest.mark.parametrize(("argv", "code"), [(["check", "-v"], 1), (["replay"], 0)])
+@pytest.mark.parametrize(("argv", "code"), [(["check", "-v"], 1), (["replay", "-v"], 0)])
 def test_check_and_replay_work_on_the_folder_and_agree(
     saved: tuple[SimulatedRun, Path], argv: list[str], code: int
 ) -> None:
     run, folder = saved
     assert run.valid is False
     output = onethrone(*argv, folder).expect(code)
-    if argv == ["replay"]:
+    if argv[0] == "replay":
         assert "The same: " in output.stdout
         assert "another version" not in output.stdout
     assert run.verdict.summary.splitlines()[0] in output.stdout
