@@ -289,7 +289,7 @@ def test_a_raft_that_forgets_its_term_is_invalid_with_that_file(served: Registry
 def test_failover_compares_two_values_of_a_variable(served: Registry) -> None:
     example("etcd", served)
     systems = ["compose.yaml", "compose.yaml/ELECTION_MS=500"]
-    result = onethrone("failover", "--system", ",".join(systems), "--rounds", "1", "--faults", "kill", timeout_s=900)
+    result = onethrone("failover", "--system", ",".join(systems), "--rounds=1", "--faults=kill", "-v", timeout_s=900)
     assert (result.returncode in (0, 2), systems[1] in result.stdout) == (True, True), result.stdout + result.stderr
     copies = [tomllib.loads(copy.read_text()) for copy in sorted(RESULTS.glob("failover/2*/plans/*/*.toml"))]
     assert [copy["assumed"]["settings"]["election_ms"] for copy in copies] == [800, 500]
