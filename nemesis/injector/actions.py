@@ -46,6 +46,8 @@ from onethrone.nemesis.injector.server.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.server.programs import HeldProgram
 from onethrone.nemesis.injector.server.throttle import Throttle
 
+POWER_OFF_S = 3.0
+"""Seconds from the start of a power cut to its kill, on a busy host.  Syncs go on after that, should it have failed."""
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
 STEP_DOWN_S = 5.0
@@ -684,7 +686,7 @@ class PowerCutAction(Action):
         is_resting = server.syncs is None and server.definition.get("syncs")  # it has not joined yet, or has left
         supervisor = None if is_resting else self._supervisor(request)
         if supervisor and server.sync_faults:  # a held sync would complete even though its server is stopped
-            yield from supervisor.ask("power-off")
+            yield from supervisor.ask("power-off", within_s=DEADLINES.scaled(POWER_OFF_S))
         server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
         server.tree.signal(signal.SIGSTOP)
         verified = set_net(self.host, fault_id, net.NetFault({}, isolate=True))

@@ -25,7 +25,7 @@ A request and its answer are one JSON object each, with the same `id`:
     {"do": "held"}                                      {"threads": [4711]}
     {"do": "follow", "folder": "/run1", "data": {...}}  {}                      from now on, note what is synced
     {"do": "sync-data"}                                 {}                      all of it counts as synced
-    {"do": "power-off"}                                 {}                      the held syncs wait for the kill
+    {"do": "power-off", "within_s": 3}                  {}                      the held syncs wait for the kill
     {"do": "lose"}                                      `UnsyncedWrites.lose`, or {"error": "why not"}
 
 Unasked, the supervisor sends {"doubt": "why", "lasts": false, "at": 812.3} if it may cause an EINTR after all.
@@ -58,8 +58,6 @@ MESSAGE_BYTES = 1 << 17
 """Maximum length of a request or an answer."""
 TRAPS: dict[str, seccomp.Condition] = {**dict.fromkeys(SYNCS), **restarts.TRAPS}
 """What is trapped for every server with a supervisor."""
-POWER_OFF_S = 3.0
-"""Seconds from the start of a power cut to its kill, on a busy host.  Syncs go on after that, should it have failed."""
 _MS_SYNC, _RANGE_WAITS = 4, 1 | 4
 
 
@@ -260,7 +258,7 @@ class Supervisor:
 
     def _power_off(self, request: dict[str, Any]) -> dict[str, Any]:
         for held in self._held.values():
-            held.faults.append(Tally(POWER_OFF_S, fails=False))
+            held.faults.append(Tally(time.monotonic() - held.since + request["within_s"], fails=False))
         return {}
 
     def _begin(self, request: dict[str, Any]) -> dict[str, Any]:

@@ -74,7 +74,7 @@ def test_no_held_sync_completes_once_the_power_is_off(trial: Trial, has_power: b
     trial.start(sys.executable, "-S", "-c", SCRIPT.format("os.fsync(write('log', b'bb'))"))
     wait_for(lambda: trial.ask("held")["threads"], "its sync is held")
     if not has_power:
-        trial.ask("power-off")
+        trial.ask("power-off", within_s=600)
     trial.ask("end", fault="slow")
     assert trial.cut()["lost_bytes"] == lost_bytes
 
