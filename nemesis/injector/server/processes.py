@@ -230,6 +230,8 @@ class ServerProcess:
         until = time.monotonic() + FOLLOWING_END_S
         while self._is_alive() and time.monotonic() < until:
             yield 0.005
+        if self.proc is not None and not linux.alive(self.proc):  # on a busy host, the rest takes longer to die
+            yield from self._await_end(DEADLINES.scaled(10))
         return {**verified, "gone": self.proc is None}
 
     def spread_skew(self) -> list[int]:
