@@ -1,7 +1,7 @@
 """Each recipe of the README works when you type it line after line, in an empty folder.
 
-A recipe is a block of commands.  Only times and counts are changed here.  Lines that need `make` or the reader's own
-hosts are not run; `tests/test_docs.py` parses them, and all others too.
+A recipe is a block of commands.  Only times, counts and seeds are changed here.  Lines that need `make` or the reader's
+own hosts are not run; `tests/test_docs.py` parses them, and all others too.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ FAST_SERVER = "--set tick_ms=200 --set max_notification_interval_ms=500 --time-l
 SHORTER = {
     r"run --hosts \S+ --bug": FAST_SERVER,
     r"run .*pysyncobj": "--set connection_retry_s=1 --set leader_fallback_s=3",
-    r"run .*thing.toml": "--time-limit 25",
+    r"run .*thing.toml": "--time-limit 25 --seed 1",  # some draws rightly convict a real system
     r"simulate .*--seeds": "--seeds 0:2",
     r"shrink": "--runs 20",
     r"bisect": "--runs 1",

@@ -74,7 +74,7 @@ def test_a_test_hits_services_by_name_and_by_role(tmp_path: Path) -> None:
         old = cluster.leader()
         with cluster.kill("lock1", "proxy"), cluster.partition(old, shape="from-store"):
             cluster.wait_until(lambda: cluster.status()[old].role != "leader")
-        with cluster.pause("leader", process="primary_agent") as pause:
+        with cluster.pause(cluster.leader(), process="primary_agent") as pause:  # the lock may still be free
             cluster.wait_for_leader(other_than=pause.hosts)
         with cluster.stop("store"):
             pass

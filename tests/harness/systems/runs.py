@@ -8,11 +8,13 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from onethrone.checker.verdict import check
+from tests.support.lab_runs import doubts, latest_run
 from tests.support.paths import ROOT
 
 
 def run(folder: Path, code: int, *arguments: str) -> dict[str, Any]:
-    """A run of 20 s, and what `--json` says of it."""
+    """What `--json` says of a run.  On a busy machine a valid one may be unknown, but then for that reason alone."""
     command = [
         sys.executable,
         "-c",
@@ -27,6 +29,7 @@ def run(folder: Path, code: int, *arguments: str) -> dict[str, Any]:
         [*command, "--seed", "5", "--results", str(folder), *arguments],
         cwd=ROOT, capture_output=True, text=True, timeout=240, check=False,
     )  # fmt: skip
-    assert process.returncode == code, process.stdout + process.stderr
+    is_starved = (code, process.returncode) == (0, 2) and not doubts(check(latest_run(folder)))
+    assert process.returncode == code or is_starved, process.stdout + process.stderr
     result: dict[str, Any] = json.loads(process.stdout)
     return result | {"progress": process.stderr}

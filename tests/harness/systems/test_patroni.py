@@ -108,11 +108,13 @@ def example(monkeypatch: pytest.MonkeyPatch) -> Path:
     return ROOT / "examples/compose/patroni/compose.yaml"
 
 
+@pytest.mark.containers
 def test_the_database_is_the_likely_subject_before_a_first_boot(example: Path) -> None:
     services = registry.create(str(example), None, Ensemble({})).profile().services
     assert [service.startup.name for service in services] == ["etcd", "haproxy"]
 
 
+@pytest.mark.containers
 def test_compose_services_are_refused_as_candidates(example: Path, tmp_path: Path) -> None:
     (tmp_path / "probe.toml").write_text(f'compose = "{example}"\nstore = "none"\n[probe]\ncommand = "true"')
     with pytest.raises(UsageError, match="cannot be candidates"):

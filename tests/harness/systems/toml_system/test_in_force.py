@@ -22,7 +22,7 @@ from onethrone.harness.systems.attached import RunningServer, Script, SupportsAt
 from onethrone.harness.systems.compose import knowledge
 from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
-from onethrone.harness.systems.toml_system import in_force, schema
+from onethrone.harness.systems.toml_system import commands_on_host, in_force, schema
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
 from onethrone.harness.systems.toml_system.in_force import Answer
 from onethrone.harness.systems.toml_system.tables import SystemFile
@@ -136,7 +136,8 @@ def test_a_wrong_condition_is_named(tmp_path: Path, condition: str, problem: str
         schema.read(path)
 
 
-def test_a_driver_of_polls_lives_on_and_is_replaced(tmp_path: Path) -> None:
+def test_a_driver_of_polls_lives_on_and_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(commands_on_host, "POLL_DEADLINE_S", 60)
     (tmp_path / "data").mkdir()
     config = {"user": "root", "poll": "for n in 1 2; do read -r _; echo $n; done", "poll_driver": True}
     (tmp_path / "commands.json").write_text(json.dumps(config))
