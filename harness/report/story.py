@@ -29,6 +29,7 @@ from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, StoryLin
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import sentence, timestamp, visible
 from onethrone.harness.report.narrative import describe_note
+from onethrone.nemesis.formatting import join_names
 
 NEAR_NS = 15_000_000_000
 """A fault that took effect at most this long before the harm is shown together with it."""
@@ -107,6 +108,10 @@ def tell(record: RunRecord, violation: Violation) -> Story:
         group, violation, proof
     )
     cause = _with_change(cause, record.timeline.roster)
+    if violation.group and not group.has_one_leader:
+        cause = cause._replace(
+            why=f"In {group.words.group} {violation.group} on {join_names(group.voters)}: {cause.why}"
+        )
     if cause.scope:
         cause = circumstances.add_to(cause, cause.scope, group, violation)
     elif record.is_shrunk:

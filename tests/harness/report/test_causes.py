@@ -104,7 +104,7 @@ def test_a_wait_after_a_partition_tells_of_the_backoff_of_tcp() -> None:
 
 def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
     story = told(RECORDED / "nats-votes.jsonl.gz")
-    assert story.why == "n2 no longer had its vote on disk when it stepped down."
+    assert story.why.endswith(" on n1, n2 and n3: n2 no longer had its vote on disk when it stepped down.")
     texts = ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
     assert [line.text for line in story.lines[1:3]] == texts
 
