@@ -154,7 +154,7 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
     if reasons := verdict.untestable.reasons:
-        lines += ["", "Not supported here:"] + [f"  - {reason}" for reason in reasons]
+        lines += ["", "Not tested, and why:"] + [f"  - {reason}" for reason in reasons]
     if verdict.reported_errors:
         lines += [
             "",

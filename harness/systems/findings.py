@@ -48,6 +48,8 @@ class Finding(NamedTuple):
     """The store that the library talks to; empty for a system without a lease."""
     unless: str = ""
     """A mistake in the user's program that has the same symptom."""
+    since: str = ""
+    """The first release with the bug; empty if we know of none without it."""
 
     def version_in(self, timeline: Timeline) -> str:
         """The release of the system or library that a run tested; empty if that is not known."""
@@ -62,6 +64,10 @@ class Finding(NamedTuple):
         """The nearest release with the fix for a user of `version`; empty if we know of none."""
         release = _numbers(version)
         return next((fix for fix in self.fixed_in if _numbers(fix) > release), "")
+
+    def affects(self, version: str) -> bool:
+        """Whether this release may have the bug.  An unknown version is empty."""
+        return not (self.is_fixed(version) or () < _numbers(version) < _numbers(self.since))
 
     def is_fixed(self, version: str) -> bool:
         """Whether this release is known to have the fix.  An unknown version is empty.
@@ -80,7 +86,7 @@ def match(verdict: Verdict, timeline: Timeline) -> Finding | None:
     if timeline.run and timeline.run.lease:
         tested = {(timeline.run.lease.store, library) for library in _libraries(timeline)}
     possible = (finding for finding in FINDINGS if (finding.store, finding.system) in tested)
-    return next((f for f in possible if not f.is_fixed(f.version_in(timeline)) and f.shows(verdict, timeline)), None)
+    return next((f for f in possible if f.affects(f.version_in(timeline)) and f.shows(verdict, timeline)), None)
 
 
 def _libraries(timeline: Timeline) -> dict[str, str]:
@@ -266,6 +272,7 @@ FINDINGS = (
         ("3.9.3",),
         "https://issues.apache.org/jira/browse/ZOOKEEPER-4394",
     ),
+    Finding("etcd", "etcd 3.5 waits on dead connections after a partition", _waits_after_partition, since="3.5"),
     Finding("nats", "NATS 2.9.10 elects two leaders in a term", _answers_before_storing, ("2.10.12",)),
     Finding(
         "nats",

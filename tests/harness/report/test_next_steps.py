@@ -61,6 +61,7 @@ def commands_of(folder: Path) -> list[str]:
         ("nats-votes", "forgets votes", "2.12.4"),
         ("stale-zxid", "stale zxid", ""),
         ("backoff", "after a long partition", ""),
+        ("etcd-backoff", "dead connections", ""),
         ("out-of-order", "out of order", "3.9.3"),
         ("two-removals", "removes its followers", ""),
         ("nomad-handover", "interrupted handover", ""),
@@ -79,6 +80,7 @@ def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in:
     [
         pytest.param("forgets-term", ("0.3.14", "0.3.16"), id="a release that has the fix"),
         pytest.param("nats-votes", ("2.12.3", "2.11.12"), id="an older branch that has the fix"),
+        pytest.param("etcd-backoff", ("3.5.30", "3.4.23"), id="a release from before the bug"),
         pytest.param("forgets-term", ('"system":"pysyncobj"', '"system":"etcd"'), id="another system"),
         pytest.param("two-removals", ('"action":"remove"', '"action":"promote"'), id="lost writes without removals"),
         pytest.param("nomad-handover", ('"f":"step-down"', '"f":"load"'), id="an outage without handovers"),
