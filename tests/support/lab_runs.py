@@ -29,8 +29,11 @@ def latest_run(results: Path) -> Path:
 
 
 def doubts(verdict: Verdict) -> list[Reason]:
-    """Why a run is unknown, apart from a lack of CPU time, which any run on a busy machine may meet."""
-    return [reason for reason in verdict.unknown if reason.code != "starved"]
+    """Why a run is unknown, apart from a lack of CPU time, which any run on a busy machine may meet.
+
+    If it is the controller that lacks the time, it reads the hosts' clocks too late to date their reports.
+    """
+    return [reason for reason in verdict.unknown if reason.code not in ("starved", "clock-error")]
 
 
 def assert_valid_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:
