@@ -72,7 +72,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     outcome = f"they have a {leader}" if "recovered_s" in violation.numbers else ""
     outcome += f", {winner.host}" if winner and group.timeline.until(winner) >= until else ""
     lines = [StoryLine(since, start), _ending(group, violation, outcome)]
-    activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time)
+    activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time, until)
     return Diagnosis(why, [*lines, activity], (since, until), servers=stuck, scope=_scope(group, violation))
 
 
@@ -95,8 +95,8 @@ def _stall(group: Group, violation: Violation, leaders: list[str], stuck: list[s
     return f"{join_names(violation.servers)} could reach each other, but had no common {leader}{gray}"
 
 
-def _activity_line(group: Group, host: str, since: int, deadline: int) -> StoryLine | None:
-    """What a server mostly did until the bound ran out."""
+def _activity_line(group: Group, host: str, since: int, deadline: int, until: int) -> StoryLine | None:
+    """What a server mostly did until the bound ran out.  Only the whole wait shows whether TCP held it up."""
     give_ups = group.stretches.give_ups(host, since + SLACK_NS, deadline)
     if give_ups[1:]:
         reason = Counter(report.reason for report in give_ups).most_common(1)[0][0]
@@ -108,8 +108,8 @@ def _activity_line(group: Group, host: str, since: int, deadline: int) -> StoryL
     if (activity := max(activities, key=lambda each: each.duration_ns, default=None)) is None:
         return None
     text = f"The bound runs out: {host} {describe_activity(activity._replace(faults=(), backoff_ns=0), group.words)}"
-    if activity.backoff_ns:
-        text += f"; when the fault ended, TCP's next retry was up to {duration(activity.backoff_ns)} away"
+    if backoff_ns := max(each.backoff_ns for each in (activity, *group.stretches.activities(host, since, until))):
+        text += f"; when the fault ended, TCP's next retry was up to {duration(backoff_ns)} away"
     return StoryLine(deadline, text, activity.state.op, host)
 
 

@@ -102,6 +102,10 @@ def test_a_wait_after_a_partition_tells_of_the_backoff_of_tcp() -> None:
     assert "TCP's next retry was up to 16.10 s away" in str(told(RECORDED / "backoff.jsonl.gz"))
 
 
+def test_a_retry_of_tcp_that_comes_long_after_the_bound_is_in_the_story() -> None:
+    assert "TCP's next retry was up to 2" in str(told(RECORDED / "etcd-backoff.jsonl.gz"))
+
+
 def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
     story = told(RECORDED / "nats-votes.jsonl.gz")
     assert story.why.endswith(" on n1, n2 and n3: n2 no longer had its vote on disk when it stepped down.")
