@@ -96,7 +96,7 @@ def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
             first=lost[0],
             only_read=len(set(lost).difference(known.acknowledged)) or None,
             acknowledged=len(known.acknowledged),
-            diverged=None if lost_everywhere.issuperset(lost) else 1,
+            diverged=int(2 * len(lost_everywhere) <= len(in_all)) or None,
             lost_in_all=len(in_all) if reads_differ else None,
             only_read_in_all=len(in_all.difference(known.acknowledged)) if reads_differ else None,
         )
@@ -216,7 +216,7 @@ def _listed(first_values: list[int], total: int) -> str:
 
 
 def _lost_writes(of: Phrases) -> str:
-    """What any final read lacks.  It is lost only if all of them lack it."""
+    """What any final read lacks.  The servers diverged if at least half of it is still on some server."""
     numbers = of.worst.numbers
     if "window_s" in numbers:
         lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))

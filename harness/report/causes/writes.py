@@ -1,12 +1,14 @@
 """The proofs of lost, diverged and duplicated writes, and of wrong reads.
 
 A final read only discovers a loss.  The loss began when the first such write was sent, and was complete when a later
-write was acknowledged that lasted.  The story is about that time.
+write was acknowledged that lasted.  The story is about that time.  Of several losses, it tells the largest.
 """
 
 from __future__ import annotations
 
-from itertools import pairwise
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import islice, zip_longest
 from typing import NamedTuple
 
 from onethrone.checker.facts.intervals import Intervals
@@ -41,12 +43,13 @@ class _Loss(NamedTuple):
     host: str
     first: Op
     last: Op
+    size: int
     old: Leadership | None
     """The leadership that took the first."""
     new: Leadership | None
     """The one that took the next write that lasted, if that is another."""
     holders: list[str]
-    """The servers whose final read has some of them."""
+    """The servers whose final read has at least half of them."""
     since: int
     until: int
 
@@ -61,11 +64,13 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     host, scope = loss.host, _scope_of(group, loss, read)
     snapshots = [op for op in group.record.snapshots if op.process == host and op.time >= loss.first.time]
     successor = max(loss.old or loss.new, loss.new, key=lambda each: each.since) if loss.new else None
+    has_others = loss.size < violation.numbers["lost"] - violation.numbers.get("only_read", 0)
+    share = f", {loss.size:,} of them from this time" if has_others else ""
     lines = [
         _first_loss(group, loss),
         elected_line(group, successor) if successor else None,
         *(StoryLine(op.time, f"{host} installs a snapshot", op.index, host) for op in snapshots[:1] if loss.holders),
-        StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
+        StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}{share}", read.index, host),
     ]
     why = ". ".join(filter(None, [_divergence(host, loss.holders), _succession(group, loss)]))
     moment = loss.since, max(loss.until, loss.last.time)
@@ -81,15 +86,16 @@ def _find_loss(group: Group, violation: Violation, read: Op) -> _Loss | None:
     del lost[int(numbers["lost"] - numbers.get("only_read", 0)) :]
     if not lost:
         return None
-    first = lost[0]
-    kept = next((ok for ok in acks if ok.value in listed and _sent(group, ok) > first.time and ok.server), None)
+    lasting = [ok for ok in acks if ok.value in listed and ok.server]
+    in_a_row, kept = max(_in_a_row(group, lost, lasting), key=lambda each: len(each[0]))
+    first = in_a_row[0]
     old, new = _leadership(group, first), _leadership(group, kept) if kept else group.leading_at(read.time)
-    new, in_a_row = None if new is old else new, _in_a_row(group, lost, kept)
+    new = None if new is old else new
     since, until = _sent(group, first), max(first.time, new.since if new else (kept or in_a_row[-1]).time)
     if old and not any(old.since <= ok.time < first.time for ok in acks):  # the histories part where it took over
         since = min(since, old.since)
     holders = _holders(group, read, [ok.value for ok in in_a_row])
-    return _Loss(str(read.server), first, in_a_row[-1], old, new, holders, since, until)
+    return _Loss(str(read.server), first, in_a_row[-1], len(in_a_row), old, new, holders, since, until)
 
 
 def _scope_of(group: Group, loss: _Loss, read: Op) -> Scope:
@@ -129,21 +135,28 @@ def _leadership(group: Group, ok: Op) -> Leadership | None:
     return group.leading_at(ok.time)
 
 
-def _in_a_row(group: Group, lost: list[Op], kept: Op | None) -> list[Op]:
-    """The lost writes up to their first pause, after a later one was kept."""
-    for count, (before, ok) in enumerate(pairwise(lost), 1):
-        if kept and ok.time > kept.time and ok.time - before.time > 2 * group.run.client_timeout_ns:
-            return lost[:count]
-    return lost
+def _in_a_row(group: Group, lost: list[Op], lasting: list[Op]) -> Iterator[tuple[list[Op], Op | None]]:
+    """Each loss, with the next write that lasted.  A loss ends at the first pause after that write."""
+    start, kept = 0, None
+    for end, (ok, following) in enumerate(zip_longest(lost, lost[1:]), 1):
+        if end == start + 1:
+            later = islice(lasting, bisect_right(lasting, ok.time, key=lambda each: each.time), None)
+            kept = next((each for each in later if _sent(group, each) > ok.time), None)
+        has_paused = following and following.time - ok.time > 2 * group.run.client_timeout_ns
+        if following is None or (has_paused and kept and following.time > kept.time):
+            yield lost[start:end], kept
+            start = end
 
 
 def _holders(group: Group, read: Op, values: list[int]) -> list[str]:
-    """The other servers whose final read has some of these values, which `read` lacks."""
+    """The other servers whose final read has at least half of these values, which `read` lacks."""
     recovery = max((phase.time for phase in group.timeline.phases if phase.phase == "everyone"), default=0)
     others = (
         other for other in group.record.listings.values() if other.server != read.server and other.time >= recovery
     )
-    return sorted(str(other.server) for other in others if _listed(other) & as_ranges(values))
+    wanted = as_ranges(values)
+    held = {str(other.server): sum(end - first for first, end in _listed(other) & wanted) for other in others}
+    return sorted(host for host, count in held.items() if 2 * count >= len(values))
 
 
 def _divergence(host: str, holders: list[str]) -> str:

@@ -227,6 +227,24 @@ def test_a_write_that_one_server_lacks_comes_with_its_later_restart(tmp_path: Pa
     assert story_in(history, tmp_path, "durability").faults == ["f1"]
 
 
+@pytest.mark.parametrize(("kept_by_n2", "has_diverged"), [([3, 3], False), ([3, 4], True)])
+def test_the_largest_loss_is_told_and_servers_diverged_only_if_one_has_much_of_it(
+    kept_by_n2: list[int], has_diverged: bool, tmp_path: Path
+) -> None:
+    history = led()
+    for value, at in enumerate([1, 2, 20, 20.2, 20.4, 22], 1):
+        history.create(value, at=at)
+    history.phase("end", at=25)
+    for host in history.hosts:
+        history.read_all(host, [[2, 2], *[kept_by_n2] * (host == "n2"), [6, 6]], at=26)
+    history.end(at=27)
+    path = history.write(tmp_path / "history.jsonl")
+    story = told(path, "durability")
+    assert story.lines[-1].text.endswith("lacks 4 writes, 3 of them from this time.")
+    assert 20 * S <= story.lines[-2].time < 21 * S
+    assert ["diverged" in text for text in (story.why, check(path).damage[0].text)] == [has_diverged] * 2
+
+
 def test_a_kill_that_waited_for_a_write_stands_after_the_last_report_of_its_server() -> None:
     run = load(TESTS / "bugs" / "proposed-before-stored.json").run()
     story = story_of(run.ops, run.verdict)
