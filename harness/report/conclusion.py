@@ -144,4 +144,4 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     if "long-cut" in scenarios:
         yield "a long partition"
     if scenarios:
-        yield f"{plural(len(scenarios), 'more fault pattern')}, which a campaign tries"
+        yield f"{plural(len(scenarios), 'fault scenario')}, which a campaign would reach"

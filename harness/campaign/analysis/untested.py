@@ -67,7 +67,7 @@ class Gap(NamedTuple):
     @property
     def brief(self) -> str:
         """`what`, or only a number if it has many names."""
-        nouns = {"fault": "kinds of fault", "scenario": "fault patterns"}.get(self.subject, f"{self.subject}s")
+        nouns = {"fault": "kinds of fault", "scenario": "fault scenarios"}.get(self.subject, f"{self.subject}s")
         return f"{len(self.names)} {nouns}" if len(self.names) > NAMED_MAX else self.what
 
     def __str__(self) -> str:

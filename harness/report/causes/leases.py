@@ -447,11 +447,11 @@ def _ending(timeline: Timeline, host: str, span: ActingSpan) -> str:
 
 
 def _ending_line(timeline: Timeline, overlap: Violation) -> StoryLine | None:
-    """The end of the last time in which both acted."""
+    """The end of the last time in which both surely acted, so that the story adds up to the verdict's figure."""
     if not overlap.spans:
         return None
     end, spans = overlap.spans[-1][1] + SLACK_NS, timeline.lease_leaderships.spans()
     lasts = {own.host: span for span, own in spans if own.host in overlap.servers and span.since <= end}
     host, span = min(lasts.items(), key=lambda pair: pair[1].until)
     text = f"the {'last ' if len(overlap.spans) > 1 else ''}overlap lasts until {_ending(timeline, host, span)}"
-    return StoryLine(span.until, text, span.last_op, host)
+    return StoryLine(overlap.spans[-1][1], text, span.last_op, host)

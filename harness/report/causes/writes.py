@@ -18,7 +18,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation, format_age
 from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.report.causes.lines import Diagnosis, Scope, StoryLine, elected_line, persistence
+from onethrone.harness.report.causes.lines import Diagnosis, Scope, StoryLine, elected_line, in_quotes, persistence
 from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
 from onethrone.harness.report.formatting import timestamp
 from onethrone.harness.report.list_picture import calls_of
@@ -238,7 +238,8 @@ def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
             f"{last.server} returned a value that nobody wrote", [line], (last.time, last.time), scope=scope
         )
     failed = write["fail"]
-    lines = [StoryLine(failed.time, f"{failed.server} refuses a write", failed.index, failed.server)]
+    answer = f" ({in_quotes(failed.error)})" if failed.error else ""
+    lines = [StoryLine(failed.time, f"{failed.server} refuses a write{answer}", failed.index, failed.server)]
     moment = _sent(group, failed), failed.time
     why = "A write took effect, although its client was told that it had definitely failed"
     return Diagnosis(why, [*lines, None if last.f == "create" else read], moment, scope=Scope(group.voters, *moment))

@@ -20,8 +20,8 @@ MATCHED_LINES = 50
 QUOTED_LINES, QUOTED_CHARS = 4, 300
 OUR_PREFIX = "onethrone> "
 """Begins the lines that our wrappers add to the output."""
-_OF_SHELLS = ("Aborted", "Segmentation fault")
-"""What a shell prints after the last line of its child."""
+_SAYS_NOTHING = re.compile(r"Aborted|Segmentation fault|\s+at \S|\s+\.\.\. \d+ (more|common frames)")
+"""What a shell prints after the last line of its child, and the stack that Java or Node prints after an exception."""
 _PANIC = re.compile(r"""panic: |fatal error: |Exception in thread |thread '.*panicked at |(#\s+)?SIG[A-Z]+[: ]""")
 
 
@@ -33,7 +33,7 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     lines = _tail(definition["stdout"], offset)
     # Without a panic, the last line is the likeliest to say why.
     cause = [line for line in lines if _PANIC.match(line)][-1:]
-    cause = cause or [line for line in lines if not line.startswith(_OF_SHELLS)][-1:]
+    cause = cause or [line for line in lines if not _SAYS_NOTHING.match(line)][-1:]
     quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
     ending, status = "\n".join([*cause, *lines[-MATCHED_LINES:]]), code if code >= 0 else 128 - code
     kinds = {

@@ -156,7 +156,7 @@ def test_the_story_of_an_overlap(tmp_path: Path) -> None:
         "3.000 s  n2 begins to act with token 1.",
         "20.000 s  n2 is cut off from n1 (until 50.000 s), so it cannot reach the store.",
         "30.000 s  n3 begins to act with token 2; n2 still acts.",
-        "55.000 s  The overlap lasts until n2 stops acting.",
+        "54.800 s  The overlap lasts until n2 stops acting.",
     ]
 
 
@@ -204,7 +204,7 @@ def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
 @pytest.mark.parametrize("rival_s", [3.1, 30])
 def test_the_story_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
     script = Script().acts("n2", 3, 40, 1).acts("n2", 40.2, 60, 3).acts("n2", 80, 81, 4).acts("n3", rival_s, token=2)
-    assert re.findall(r"(\d+)\.\d+ s  The overlap lasts until n2 stops", str(opening(script, tmp_path))) == ["60"]
+    assert re.findall(r"(\d+)\.\d+ s  The overlap lasts until n2 stops", str(opening(script, tmp_path))) == ["59"]
 
 
 def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:

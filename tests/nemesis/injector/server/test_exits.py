@@ -52,6 +52,11 @@ def test_only_an_exit_by_design_is_followed_by_a_restart(
     assert (stopped.get("permitted_by"), server.restart_at is not None) == (permitted_by, bool(permitted_by))
 
 
+def test_the_last_lines_begin_with_an_exception_and_not_with_its_stack(tmp_path: Path) -> None:
+    script = r"printf 'java.io.IOException: gone\n\tat a.B.c(B.java:1)\n\t... 3 more\n'; exit 1"
+    assert run_until_exit(script, tmp_path)[0]["last_lines"][0] == "java.io.IOException: gone"
+
+
 def test_the_last_lines_begin_with_the_panic_and_lack_our_own(tmp_path: Path) -> None:
     stopped, _ = run_until_exit("echo 'panic: nil map'; seq 100; echo 'onethrone> {}'; exit 2", tmp_path)
     assert stopped["last_lines"] == ["panic: nil map", "97", "98", "99", "100"]
