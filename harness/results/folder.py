@@ -190,7 +190,7 @@ def is_campaign(path: Path) -> bool:
 
 def names_failure(path: Path) -> bool:
     """Whether this is the name of a campaign's failure: `CAMPAIGN/failures/g1`, or `g1` if no file has that name."""
-    if not re.fullmatch(r"g\d+", path.name):
+    if not re.fullmatch(r"g\d+[a-z]?", path.name):
         return False
     if path.parent.name == FAILURES and is_campaign(path.parent.parent):
         return True

@@ -23,7 +23,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
 from onethrone.checker.vacuity import NO_CHANGE
-from onethrone.harness.campaign.analysis.related_groups import failures_among
+from onethrone.harness.campaign.analysis.related_groups import failures_among, split
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
@@ -241,10 +241,10 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
         target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
     }
     for same in twins(plan, totals):
-        for groups in failures_among(totals.groups.values(), same):
+        for groups in failures_among(split(totals.groups.values()), same):
             seen = {target: [(g, g.occurrences[target]) for g in groups if target in g.occurrences] for target in same}
             rows = [(completed[target], seen[target]) for target in same if seen[target]]
-            rates = tuple(rate._replace(failed=sum(each.runs for _, each in of_row)) for rate, of_row in rows)
+            rates = tuple(rate._replace(failed=min(rate.runs, sum(each.runs for _, each in row))) for rate, row in rows)
             notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
             name, harm = labels[same[0]], _damage_rates(rows, worst)

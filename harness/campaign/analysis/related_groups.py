@@ -4,8 +4,9 @@ The journal groups runs by their first violation.  One bug often breaks several 
 two bugs may meet in one run.  The rules:
 
 1.  Two groups are *related* if the rarer of their first violations comes with the other in at least half of its runs.
-2.  They are not, if both promises were shrunk to the end, and each needs a fault with an effect that the other does
-    not need.  Kinds say less: the smallest cases of one bug often restart a server in different ways.
+2.  They are not, if two different promises were shrunk to the end, and each needs a fault with an effect that the
+    other does not need.  Kinds say less: the smallest cases of one bug often restart a server in different ways.
+    By the same rule, a later violation leaves its group, and forms one of its own, such as "g1b".
 3.  A failure is one group and those that are related to it, not a chain of them: two bugs may have the same symptom.
     The group whose violation most often comes before the others goes first, since it is the closest to a cause.
 
@@ -18,10 +19,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
+from string import ascii_lowercase
 
 import msgspec
+from msgspec.structs import replace
 
-from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp
+from onethrone.checker import catalog
+from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, Occurrences
+from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.nemesis.faults import KINDS
 
 
@@ -46,6 +52,24 @@ def failures_among(groups: Iterable[FailureGroup], targets: Collection[str]) -> 
         yield tuple(group for group in own if group.id in related)
 
 
+def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
+    """The groups without the later violations that need other faults, and then the groups that those form."""
+    rests: list[FailureGroup] = []
+    parts: list[FailureGroup] = []
+    for group in groups:
+        searches = [other for other in groups if not other.occurrences.keys().isdisjoint(group.occurrences)]
+        own = _needed_effects(group.failure.signature.promise, searches)
+        broken = {catalog.promise_of(code) for seen in group.occurrences.values() for code in seen.damage}
+        apart: dict[frozenset[str], set[str]] = {}
+        for promise in sorted(filter(None, broken)):
+            if _are_apart(own, effects := _needed_effects(promise, searches)):
+                alike = next((each for each in apart if not _are_apart(each, effects)), effects)
+                apart.setdefault(alike, set()).add(promise)
+        rests.append(_only(group, {None, *catalog.promises()}.difference(*apart.values())) if apart else group)
+        parts += filter(None, map(partial(_part, group), apart.values(), ascii_lowercase[1:]))
+    return [*rests, *parts]
+
+
 def companions(group: FailureGroup, groups: Iterable[FailureGroup]) -> list[FailureGroup]:
     """The other groups of the failure to which this one belongs."""
     failure = next((each for each in failures_among(groups, group.occurrences) if group in each), ())
@@ -62,16 +86,60 @@ def _runs_by_code(group: FailureGroup, targets: Collection[str]) -> Counter[str]
 
 
 def _differ(one: FailureGroup, other: FailureGroup) -> bool:
-    first, second = _needed_effects(one, other), _needed_effects(other, one)
-    return bool(first - second and second - first)
+    first, second = one.failure.signature.promise, other.failure.signature.promise
+    return first != second and _are_apart(_needed_effects(first, [one, other]), _needed_effects(second, [other, one]))
 
 
-def _needed_effects(group: FailureGroup, other: FailureGroup) -> set[str]:
-    """The effects in the smallest case of a group's promise, from its own search or else from the other's."""
-    for searched in (group, other):
+def _are_apart(one: frozenset[str], other: frozenset[str]) -> bool:
+    return bool(one - other and other - one)
+
+
+def _needed_effects(promise: str, groups: Iterable[FailureGroup]) -> frozenset[str]:
+    """The effects in the smallest case of a promise, from the first of these groups whose search has one."""
+    for searched in groups:
         search = msgspec.convert(searched.follow_ups.get("shrink", {"ok": False}), FollowUp)
         for case in search.cases if search.complete or not search.status else ():
-            if case.promise == group.failure.signature.promise:
+            if case.promise == promise:
                 effects = (KINDS[kind].effect for kind in case.kinds if kind in KINDS)
-                return {"drops" if effect == "degraded" else effect for effect in effects}  # either can cut a link
-    return set()
+                return frozenset("drops" if each == "degraded" else each for each in effects)  # either can cut a link
+    return frozenset()
+
+
+def _only(group: FailureGroup, promises: Collection[str | None]) -> FailureGroup:
+    """A copy that has only the damage and the smallest cases of these promises."""
+
+    def reduced(failure: Failure) -> Failure:
+        kept = [
+            each for each in zip(failure.damage, failure.codes, strict=False) if catalog.promise_of(each[1]) in promises
+        ]
+        return replace(failure, damage=[text for text, _ in kept], codes=[code for _, code in kept])
+
+    occurrences = {
+        target: Occurrences(
+            seen.runs,
+            [reduced(failure) for failure in seen.notable],
+            {code: runs for code, runs in seen.damage.items() if catalog.promise_of(code) in promises},
+        )
+        for target, seen in group.occurrences.items()
+    }
+    follow_ups = dict(group.follow_ups)
+    if search := follow_ups.get("shrink"):
+        follow_ups["shrink"] = search | {
+            "cases": [case for case in search.get("cases", ()) if case["promise"] in promises]
+        }
+    return replace(group, failure=reduced(group.failure), occurrences=occurrences, follow_ups=follow_ups)
+
+
+def _part(group: FailureGroup, promises: Collection[str], letter: str) -> FailureGroup | None:
+    """The group that the violations of these promises form; None if no run of theirs was noted."""
+    part, occurrences = _only(group, promises), {}
+    codes = sum((Counter(seen.damage) for seen in part.occurrences.values()), Counter[str]())
+    code = codes.most_common(1)[0][0]
+    signature = replace(group.failure.signature, promise=catalog.promise_of(code), code=code)
+    for target, seen in part.occurrences.items():
+        if notable := [replace(failure, signature=signature) for failure in seen.notable if failure.codes]:
+            occurrences[target] = Occurrences(max(seen.damage.values()), notable, seen.damage)
+    if not occurrences:
+        return None
+    first, runs = next(iter(occurrences.values())).notable[0], sum(seen.runs for seen in occurrences.values())
+    return replace(part, id=group.id + letter, failure=first, runs=runs, occurrences=occurrences, folders=[])

@@ -148,6 +148,28 @@ def test_violations_whose_smallest_cases_need_other_faults_are_two_failures(
     assert len(summary_of(night)["failures"]) == failures
 
 
+@pytest.mark.parametrize(
+    ("kind", "cards"),
+    [
+        ("pause", {"g1": (["epochs"], 2), "g1b": (["linearizable-reads"], 1)}),
+        ("stop", {"g1": (["epochs", "linearizable-reads"], 2)}),
+    ],
+)
+def test_a_bug_that_never_comes_first_in_a_run_gets_its_own_card(
+    tmp_path: Path, kind: str, cards: dict[str, tuple[list[str], int]]
+) -> None:
+    runs = [broke("epoch-decreased", "stale-read"), broke("epoch-decreased")]
+    runs[0].failures[0].folder = "runs/h00001"
+    night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
+    cases = [{"promise": "epochs", "kinds": ["kill"]}, {"promise": "linearizable-reads", "kinds": [kind]}]
+    with contextlib.closing(CampaignJournal(night)) as journal:
+        journal.write("count", id="g1-shrink", said={"ok": True, "status": "shrunk", "complete": True, "cases": cases})
+    assert cards == {
+        card.failure.id: (sorted(each.case.promise for each in card.cases), card.failure.runs)
+        for card in read_results(night).failures
+    }
+
+
 def test_the_headline_counts_a_damage_in_all_failures_that_did_it(tmp_path: Path) -> None:
     runs = [broke("double-vote", "lost-write"), broke("leader-behind", "lost-write"), broke("no-leader")]
     verdict = read_results(counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))).verdict
