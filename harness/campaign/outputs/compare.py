@@ -35,6 +35,7 @@ from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, damage, label
+from onethrone.harness.campaign.analysis.related_groups import split
 from onethrone.harness.campaign.analysis.totals import quantity
 from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import Failure
@@ -192,7 +193,7 @@ class _Campaign:
             expected,
             covered,
         )
-        for group in self.verdict.groups:
+        for group in split(self.verdict.groups):
             if seen := group.occurrences.get(system.target):
                 code = group.failure.signature.code
                 first, runs = side.failures.get(code, (seen.notable[0], 0))

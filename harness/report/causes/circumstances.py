@@ -3,7 +3,7 @@
 The faults are those that hit the servers of the proof's scope, or their links, in its time.  A story states them as
 events, and claims no cause.  If there are too many, it prefers them in this order, and counts the rest:
 
-1.  One that the checker names, or that took a server down between two reports of which the second had forgotten some.
+1.  One that the checker names, or the last that took a server down before a report that had forgotten something.
 2.  One that was in force when the harm began or ended, or that ended a leadership (`changes.losses`).
 3.  Any other, the nearest to the harm first.
 
@@ -96,8 +96,9 @@ def _ranked(
     """The faults of a scope, the most important first: those that are not mild, and the others."""
     until, falls = group.timeline.until, set(_falls(group, scope))
     earlier = [one for one in group.timeline.faults.values() if one.happened and one.took_effect <= violation.time]
+    restarts = ([fault for fault in earlier if _is_between(group, fault, each)] for each in regressions)
     named = _named(violation) | {
-        fault.id for fault in earlier if any(_is_between(group, fault, each) for each in regressions)
+        min(faults, key=lambda fault: (_keeps_data(fault), -fault.took_effect)).id for faults in restarts if faults
     }
     hits = [fault for fault in earlier if _hits(group, fault, scope) or fault.id in named]
     strong = [fault for fault in hits if fault.id in named or not _is_mild(group, fault, violation)]
@@ -108,10 +109,13 @@ def _ranked(
     def rank(fault: InjectedFault) -> tuple[bool, int, bool, bool, int]:
         distance_ns = min(max(0, fault.took_effect - time, time - until(fault)) for time in moment)
         tier = 1 if fault.id in named else 2 if fault.id in falls or distance_ns <= SLACK_NS else 3
-        keeps_data = fault.kind != "power-cut" and not fault.affected("data")
-        return fault not in strong, tier, keeps_data, fault.id not in falls, distance_ns
+        return fault not in strong, tier, _keeps_data(fault), fault.id not in falls, distance_ns
 
     return sorted(chosen, key=rank), sorted((fault for fault in hits if fault not in chosen), key=rank)
+
+
+def _keeps_data(fault: InjectedFault) -> bool:
+    return fault.kind != "power-cut" and not fault.affected("data")
 
 
 def _named(violation: Violation) -> set[str]:

@@ -68,7 +68,7 @@ def test_diverged_servers_are_told_from_lost_writes() -> None:
     story = told(RECORDED / "forgets-term.jsonl.gz")
     assert story.why.startswith("The servers diverged: n1 lacks writes that n2 and n3 still have.")
     assert story.why.endswith("n1, n2 and n3 had restarted without their term.")
-    assert story.faults[:2] == ["f16", "f16_2"]
+    assert {"f16", "f16_2"} <= set(story.faults)
     assert story.focus is not None
     assert story.focus[0] < 38.771 * S < story.focus[1] < story.lines[-1].time, "the loss, and not the final read"
 
