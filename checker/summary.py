@@ -177,7 +177,7 @@ def summarize(
     """
     run, words = table.run, table.run.words
     summaries = _summaries(valid, results, words, limits)
-    unclaimed, outages = _broken_unclaimed(results), known_limits(results.values())
+    unclaimed, outages = broken_unclaimed(results), known_limits(results.values())
     if valid is False:
         head = _summarize_invalid(list(results.values()), words)
     elif valid == "unknown":
@@ -308,7 +308,7 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
 def _summarize_valid(table: Table, results: Mapping[str, Result], held: Sequence[str]) -> Summary:
     """The headline has the subject, its failovers, and whatever qualifies the verdict."""
     run, kinds = table.run, [fault.f for fault in effective_faults(table)]
-    unclaimed, count = _broken_unclaimed(results), failovers.count(run, results)
+    unclaimed, count = broken_unclaimed(results), failovers.count(run, results)
     tested = f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
     outcome = f"{run.subject} broke no {'claimed ' if unclaimed else ''}promise{tested}"
     outcome += f"; {_describe_unclaimed(unclaimed)}" if unclaimed else ""
@@ -343,7 +343,7 @@ def describe_snapshots(installed: int, low_thresholds: Mapping[str, int]) -> str
     return f"Thresholds were lowered: {values}. {count or 'No follower reported a snapshot.'}" if values else count
 
 
-def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
+def broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     """The promises that were seen broken and are not judged."""
     unclaimed = [result for result in results.values() if not result.judged and result.valid is False]
     promises = catalog.promises()

@@ -17,9 +17,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.checker import name_outages
+from onethrone.checker.damage import fault_damage_of
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import format_duration
+from onethrone.checker.results import Result, format_duration
+from onethrone.checker.summary import broken_unclaimed
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.report.doubts import doubts_of
@@ -89,8 +91,18 @@ def _damage(verdict: Verdict) -> Iterator[str]:
     yield from (damage.text for damage in verdict.damage[:LISTED_MAX])
     if (cost := verdict.failover_cost) and cost.is_harmed:
         yield verdict.cost_text
+    for result in _broken_unclaimed(verdict):
+        yield f"Not claimed: {fault_damage_of(result.violations, verdict.results, verdict.words)[0]}"
+    if limit := max(verdict.limits, key=lambda each: each.numbers.get("overlap_s", 0), default=None):
+        yield f"A limit of leases: {fault_damage_of([limit], verdict.results, verdict.words)[0]}"
     yield verdict.fault_damage_text
     yield name_outages.describe(verdict.name_outages)
+
+
+def _broken_unclaimed(verdict: Verdict) -> list[Result]:
+    """The main promises that were seen broken, and are not judged.  A primary has its `failover_cost` instead."""
+    broken = [] if verdict.failover_cost else broken_unclaimed({result.name: result for result in verdict.results})
+    return [result for result in broken if result.name in _MAIN_PROMISES and result.violations]
 
 
 def _outage(verdict: Verdict) -> str:
@@ -120,7 +132,7 @@ def _acknowledged(verdict: Verdict) -> int:
 
 def _kept_all(verdict: Verdict) -> bool:
     if cost := verdict.failover_cost:
-        return not (cost.is_harmed or verdict.fault_damage)
+        return not (cost.is_harmed or verdict.fault_damage or "linearizable" in verdict.broken)
     has_held = any(result.name == "durability" and result.status == "valid" for result in verdict.results)
     return has_held and verdict.valid is True and not verdict.fault_damage
 
@@ -132,8 +144,10 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     if verdict.valid == "unknown" and not verdict.failovers:
         yield "a failover"
     unjudged = {} if verdict.election == THROUGH_LEASE else verdict.untestable.promises
+    seen = [result.name for result in _broken_unclaimed(verdict)]
+    seen += ["durability"] if verdict.failover_cost and verdict.failover_cost.acknowledged else []
     for name, text in _MAIN_PROMISES.items():
-        if name in unjudged:
+        if name in unjudged and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)}: {unjudged[name]}"
     if verdict.kept_unsynced:
         yield f"the loss of unsynced data in {next(iter(verdict.kept_unsynced))}"

@@ -23,7 +23,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
 from onethrone.checker.vacuity import NO_CHANGE
-from onethrone.harness.campaign.analysis.related_groups import failures_among, split
+from onethrone.harness.campaign.analysis.related_groups import failures_among, origin, split
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
@@ -244,7 +244,7 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
         for groups in failures_among(split(totals.groups.values()), same):
             seen = {target: [(g, g.occurrences[target]) for g in groups if target in g.occurrences] for target in same}
             rows = [(completed[target], seen[target]) for target in same if seen[target]]
-            rates = tuple(rate._replace(failed=min(rate.runs, sum(each.runs for _, each in row))) for rate, row in rows)
+            rates = tuple(rate._replace(failed=min(rate.runs, _failed_runs(row))) for rate, row in rows)
             notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
             name, harm = labels[same[0]], _damage_rates(rows, worst)
@@ -254,6 +254,14 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
 
 _Seen = list[tuple[FailureGroup, Occurrences]]
 """The runs of one target that belong to a failure, by group."""
+
+
+def _failed_runs(seen: _Seen) -> int:
+    """The parts of one group have the same runs."""
+    runs: Counter[str] = Counter()
+    for group, each in seen:
+        runs |= Counter({origin(group): each.runs})
+    return runs.total()
 
 
 def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[DamageRate, ...]:
@@ -273,6 +281,8 @@ def _damage_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str,
     """The number of runs by promise and code."""
     signature = group.failure.signature
     others = {(catalog.promise_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.damage.items()}
+    if origin(group) != group.id:  # its runs need not all have its signature's code
+        return Counter(others)
     first = {(signature.promise, signature.code): seen.runs}
     return Counter({kind: n for kind, n in others.items() if kind[1] != signature.code} | first)
 

@@ -138,6 +138,7 @@ class _Reading(NamedTuple):
     finding: KnownFinding | None = None
     fix: str = ""
     steps: tuple[NextStep, ...] = ()
+    broken: frozenset[str] = frozenset()
 
 
 def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[FailureDetails]:
@@ -161,7 +162,10 @@ def _details(
     shrink = shrinks[shown.group] if shown else best
     first, worst = kept(campaign, failure.first.folder), kept(campaign, failure.worst.folder)
     name = campaign / FAILURES / failure.id if groups and (shown or worst == first) else None
+    is_split = any(group != totals.group(group.id) for group in failure.groups)
     of_worst = _read(campaign, worst, read_runs, None if shown else name)
+    if is_split and not of_worst.broken <= {each.name for each in promises}:  # it may resemble another card's bug
+        of_worst = of_worst._replace(finding=None, fix="")
     of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.promise) if shown else _Reading()
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
     if shown and shrink.get("complete") is False:
@@ -275,6 +279,7 @@ def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None,
         steps.known_finding(verdict, timeline),
         steps.release_with_fix(verdict, timeline),
         tuple(steps.next_steps(run, verdict, timeline, name)),
+        frozenset(verdict.broken),
     )
 
 
@@ -297,7 +302,7 @@ def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
 
 def _describe_search(shrink: dict[str, Any], cases: list[SmallestCase]) -> str:
     """Its figures are those of one promise, which need not have the smallest case."""
-    promise = shrink.get("promise") if len(cases) > 1 else ""
+    promise = "" if [each.case.promise for each in cases] == [shrink.get("promise")] else shrink.get("promise")
     return f"The search was for {promise}. {_describe_shrink(shrink)}" if promise else _describe_shrink(shrink)
 
 

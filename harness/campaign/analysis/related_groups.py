@@ -70,6 +70,11 @@ def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
     return [*rests, *parts]
 
 
+def origin(group: FailureGroup) -> str:
+    """The id of the journal's group that has its runs: "g1" for "g1b"."""
+    return group.id.rstrip(ascii_lowercase)
+
+
 def companions(group: FailureGroup, groups: Iterable[FailureGroup]) -> list[FailureGroup]:
     """The other groups of the failure to which this one belongs."""
     failure = next((each for each in failures_among(groups, group.occurrences) if group in each), ())
@@ -106,7 +111,7 @@ def _needed_effects(promise: str, groups: Iterable[FailureGroup]) -> frozenset[s
 
 
 def _only(group: FailureGroup, promises: Collection[str | None]) -> FailureGroup:
-    """A copy that has only the damage and the smallest cases of these promises."""
+    """A copy that has only the damage and the smallest cases of these promises.  None stands for custom ones."""
 
     def reduced(failure: Failure) -> Failure:
         kept = [
@@ -124,9 +129,9 @@ def _only(group: FailureGroup, promises: Collection[str | None]) -> FailureGroup
     }
     follow_ups = dict(group.follow_ups)
     if search := follow_ups.get("shrink"):
-        follow_ups["shrink"] = search | {
-            "cases": [case for case in search.get("cases", ()) if case["promise"] in promises]
-        }
+        built_in = {name: name for name in catalog.promises()}
+        cases = [case for case in search.get("cases", ()) if built_in.get(case["promise"]) in promises]
+        follow_ups["shrink"] = search | {"cases": cases}
     return replace(group, failure=reduced(group.failure), occurrences=occurrences, follow_ups=follow_ups)
 
 
@@ -138,7 +143,7 @@ def _part(group: FailureGroup, promises: Collection[str], letter: str) -> Failur
     signature = replace(group.failure.signature, promise=catalog.promise_of(code), code=code)
     for target, seen in part.occurrences.items():
         if notable := [replace(failure, signature=signature) for failure in seen.notable if failure.codes]:
-            occurrences[target] = Occurrences(max(seen.damage.values()), notable, seen.damage)
+            occurrences[target] = Occurrences(max(seen.damage.values(), default=len(notable)), notable, seen.damage)
     if not occurrences:
         return None
     first, runs = next(iter(occurrences.values())).notable[0], sum(seen.runs for seen in occurrences.values())

@@ -13,7 +13,7 @@ Invalid: pysyncobj 0.3.14 failed in 2 of 30 runs.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from onethrone.checker.failover_cost import FailoverCost
@@ -53,7 +53,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
     describe = FailoverCost.describe if verbose else FailoverCost.describe_briefly
     rows += [
         ("", f"The report has {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
-        ("Damage", "" if shown else costs(verdict.systems, describe)),
+        ("Damage", _other_damage(results, shown, describe)),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
@@ -90,10 +90,27 @@ def _in_full(about: FailureDetails, results: CampaignResults) -> Row:
     return f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
 
 
+def _other_damage(
+    results: CampaignResults, shown: list[FailureDetails], describe: Callable[[FailoverCost], str]
+) -> str:
+    """The harm that broke no promise.  No failure may hide the writes that a primary lost."""
+    systems = results.verdict.systems
+    if not shown:
+        return f"{costs(systems, describe)} {results.totals.overall.limited.sentence}".strip()
+    losers = {
+        target for about in shown if about.failure.damage[0].code == "lost-write" for target in about.failure.targets
+    }
+    harmed = [
+        each for each in systems if each.target not in losers and (cost := each.counts.failover_cost) and cost.is_harmed
+    ]
+    label = f"{harmed[0].label}: " if len(harmed) == 1 and len(systems) > 1 else ""
+    return label + costs(harmed, describe)
+
+
 def _outage(results: CampaignResults) -> str:
-    """The longest of any system.  Fast runs count only if there were no others: their outages are shorter."""
+    """The longest of any system, at any speed."""
     outages = [
-        (system.speedup == 1, time_s, lacking, system)
+        (time_s, system.speedup == 1, lacking, system)
         for system in results.verdict.systems
         for lacking, time_s in (
             ("a leader", system.counts.longest.leaderless_s),
@@ -103,8 +120,8 @@ def _outage(results: CampaignResults) -> str:
     ]
     if not outages:
         return ""
-    _, time_s, lacking, system = max(outages, key=lambda outage: outage[:2])
-    subject = f" ({system.label})" if _has_several_systems(results) else ""
+    time_s, is_normal, lacking, system = max(outages, key=lambda outage: outage[:2])
+    subject = f" ({system.label})" if _has_several_systems(results) or not is_normal else ""
     return f"at most {format_duration(time_s)} without {lacking}{subject}"
 
 

@@ -67,7 +67,7 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     has_others = loss.size < violation.numbers["lost"] - violation.numbers.get("only_read", 0)
     share = f", {loss.size:,} of them from this time" if has_others else ""
     lines = [
-        _first_loss(group, loss),
+        _first_loss(group, loss, read),
         elected_line(group, successor) if successor else None,
         *(StoryLine(op.time, f"{host} installs a snapshot", op.index, host) for op in snapshots[:1] if loss.holders),
         StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}{share}", read.index, host),
@@ -112,6 +112,11 @@ def _scope_of(group: Group, loss: _Loss, read: Op) -> Scope:
 
 def _listed(read: Op) -> Intervals:
     return Intervals((first, last + 1) for first, last in read.value)
+
+
+def _server(op: Op) -> str:
+    """A write through a proxy does not show who took it."""
+    return op.server or "a server"
 
 
 def _sent(group: Group, op: Op) -> int:
@@ -164,16 +169,17 @@ def _divergence(host: str, holders: list[str]) -> str:
     return f"The servers diverged: {host} lacks writes that {join_names(holders)} still {have}" if holders else ""
 
 
-def _first_loss(group: Group, loss: _Loss) -> StoryLine:
+def _first_loss(group: Group, loss: _Loss, read: Op) -> StoryLine:
     first, old = loss.first, loss.old
-    subject, write = first.server or "a server", "a write"
+    subject, write = _server(first), "a write"
     if old and old.host == first.server and group.leading_at(first.time, old.host):
         subject += f", the {group.words.leader},"
     elif old and group.leading_at(first.time) is old:
         subject = f"While {old.host} leads, {subject}"
     elif old and (sent := _sent(group, first)) < first.time - SLACK_NS:
         write += f" from {timestamp(sent)}"
-    text = f"{subject} acknowledges {write} that {f'{loss.host} will lack' if loss.holders else 'will be lost'}"
+    is_held = loss.holders or _holders(group, read, [first.value])
+    text = f"{subject} acknowledges {write} that {f'{loss.host} will lack' if is_held else 'will be lost'}"
     text += "" if loss.last is first else f" (and more, until {timestamp(loss.last.time)})"
     return StoryLine(first.time, text, first.index, first.server)
 
@@ -200,7 +206,9 @@ def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     write = group.record.writes.get(int(violation.numbers["first"]), {}).get("invoke", seen)
     later = next((each for each in group.leaderships if each.since > write.time), None)
     lines = [
-        StoryLine(write.time, f"{write.server} is sent a write, and never acknowledges it", write.index, write.server),
+        StoryLine(
+            write.time, f"{_server(write)} is sent a write, and never acknowledges it", write.index, write.server
+        ),
         StoryLine(seen.time, f"A client reads that write from {seen.server}", seen.index, seen.server),
         StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
     ]
@@ -220,7 +228,9 @@ def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     answer = max(group.record.writes[write.value].values(), key=lambda op: op.time)
     outcome = "is acknowledged" if answer.type == "ok" else "gets no acknowledgement"
     lines = [
-        StoryLine(write.time, f"A client sends {write.server} a write, once; it {outcome}", write.index, write.server),
+        StoryLine(
+            write.time, f"A client sends {_server(write)} a write, once; it {outcome}", write.index, write.server
+        ),
         StoryLine(read.time, f"The final read on {read.server} lists that write twice", read.index, read.server),
     ]
     moment = write.time, answer.time
@@ -239,7 +249,7 @@ def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
         )
     failed = write["fail"]
     answer = f" ({in_quotes(failed.error)})" if failed.error else ""
-    lines = [StoryLine(failed.time, f"{failed.server} refuses a write{answer}", failed.index, failed.server)]
+    lines = [StoryLine(failed.time, f"{_server(failed)} refuses a write{answer}", failed.index, failed.server)]
     moment = _sent(group, failed), failed.time
     why = "A write took effect, although its client was told that it had definitely failed"
     return Diagnosis(why, [*lines, None if last.f == "create" else read], moment, scope=Scope(group.voters, *moment))
@@ -253,7 +263,7 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     host, age_s = invoke.server, violation.numbers.get("age_s", 0)
     since = invoke.time - round(age_s * 1e9)
     text = f"A client asks {host} for that write, now {format_age(age_s)} old, and {host} does not have it"
-    event = f"{commit.server} acknowledges a write" if commit.f == "create" else f"{commit.server} returns a write"
+    event = f"{_server(commit)} {'acknowledges' if commit.f == 'create' else 'returns'} a write"
     lines = [
         StoryLine(invoke.time, text, proof[-1].index, host),
         StoryLine(commit.time, event, commit.index, commit.server) if commit.type == "ok" else None,

@@ -9,7 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.checker.failover_cost import FailoverCost
+from onethrone.checker.schema import Replication
+from onethrone.checker.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.jobs.outcome import Limited
 from onethrone.harness.campaign.outputs import junit, markdown, report, terminal, webhook
 from tests.support.campaign_folders import TWINS, counted_campaign, night_with_twins, run_of_twin
 from tests.support.outputs import texts
@@ -132,3 +136,19 @@ def test_a_night_of_fast_runs_alone_has_not_tested_your_own_timeouts(tmp_path: P
     assert str(results.read(night).gaps[0]) == f"your own timeouts: {why}"
     report.write(night)
     assert ("start a new, longer campaign" in (night / "report.html").read_text()) == (targets == 1)
+
+
+@pytest.mark.parametrize(("code", "times"), [("no-leader", 1), ("lost-write", 0)])
+def test_a_failure_does_not_hide_the_writes_that_a_primary_lost(code: str, times: int, tmp_path: Path) -> None:
+    target, run = run_of_twin("etcd", code)
+    run.failover_cost = FailoverCost(Replication(), 900, 102, windows=1, window_s=8.2)
+    night = counted_campaign(tmp_path / "n", TWINS[3:], (target, run))
+    assert terminal.result(results.read(night)).count("Damage      Lost 102 of 900 acknowledged writes.") == times
+
+
+def test_a_valid_campaign_shows_its_overlaps_and_the_longest_outage_of_any_speed(tmp_path: Path) -> None:
+    normal, fast = run_of_twin("etcd"), run_of_twin("etcd-fast")
+    fast[1].limited, fast[1].longest = Limited(1, 4.8), LongestTimes(30.0)
+    output = terminal.result(results.read(counted_campaign(tmp_path / "n", TWINS[2:], normal, fast)))
+    assert "two candidates acted at once for up to 4.8 s" in output
+    assert "at most 30.00 s without a leader (etcd 3.4.23, fast" in output
