@@ -54,6 +54,11 @@ def backoff(run: Run) -> bool:
     return "convergence" in run.verdict.broken and any("had backed off" in note for note in run.verdict.notes)
 
 
+def unsynced_epoch(run: Run) -> bool:
+    """A server's disk lacked an epoch that it had accepted."""
+    return "stored" in run.verdict.broken
+
+
 def stale_zxid(run: Run) -> bool:
     """Acknowledged values were lost."""
     return "durability" in run.verdict.broken
@@ -185,6 +190,7 @@ FINDINGS: dict[str, Finding] = {
     "p4394": Finding(p4394),
     "backoff": Finding(backoff),
     "stale-zxid": Finding(stale_zxid),
+    "unsynced-epoch": Finding(unsynced_epoch, without="power-cut"),
     "forgets-term": Finding(forgets_term),
     "stale-voter": Finding(forgets_term),
     "counts-itself": Finding(counts_itself, without="replace-member", cure="--set version=0.3.8"),
