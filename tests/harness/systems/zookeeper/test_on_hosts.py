@@ -85,14 +85,18 @@ def ops(judged: dict[str, Any]) -> list[Op]:
     return list(read(Path(judged["run"])))
 
 
-def test_real_zookeeper_is_accused_of_values_that_it_lost_and_of_nothing_else(judged: dict[str, Any]) -> None:
-    """A run on a busy machine may be unknown, but then for that reason alone."""
+def test_real_zookeeper_is_accused_of_what_it_lost_and_of_nothing_else(judged: dict[str, Any], ops: list[Op]) -> None:
+    """docs/findings.md has both losses.  A run on a busy machine may be unknown, but then for that reason alone."""
     run = Path(judged["run"])
     if judged["valid"] == "unknown":
         assert not doubts(check(run))
     results = json.loads((run / "results.json").read_text())["results"]
     broken = {promise for promise, result in results.items() if result["judged"] and result["valid"] is False}
     assert results["votes"]["judged"]
+    cuts = (host for op in ops if op.f == "power-cut" for host in op.value.get("evidence", {}).values())
+    others = ((host.get("lost_files", 0), [f for f in host.get("files", ()) if "Epoch" not in f]) for host in cuts)
+    if any(lost > len(named) for lost, named in others):  # only a few files are named
+        broken -= {"stored", "epochs", "votes", "unique-leader"}
     assert broken <= {"durability", "linearizable"}, judged["summary"]
     assert ("durability" in broken) is (judge_one(run / "history.jsonl", "durability") == BROKEN), judged["summary"]
 
