@@ -183,8 +183,8 @@ def _fault_line(group: Group, alike: list[InjectedFault], regressions: Sequence[
     changes = [change for change in group.timeline.roster.changes.values() if change.step.fault == fault.id]
     if last is fault and len(changes) == 1 and changes[0].is_undecided(harm, harm):
         return change_line(changes[0], harm)
-    text, time, hosts = fault_clause(fault), _struck(group, fault), subjects(fault)
-    leadership = group.leading_at(fault.took_effect - 1) if group.has_one_leader else None
+    text, time, hosts = fault_clause(fault), _struck(group, fault, harm), subjects(fault)
+    leadership = group.leading_at(time - 1) if group.has_one_leader else None
     if leadership and hosts == [leadership.host] and text.startswith(f"{leadership.host} ") and last is fault:
         text = f"{leadership.host}, the {group.words.leader},{text.removeprefix(leadership.host)}"
     text += ", on and off" if fault.changes and fault.links else ""
@@ -198,16 +198,19 @@ def _fault_line(group: Group, alike: list[InjectedFault], regressions: Sequence[
     return StoryLine(time, text, op, hosts[0] if len(hosts) == 1 else None, fault.id)
 
 
-def _struck(group: Group, fault: InjectedFault) -> int:
-    """A kill may wait, such as for its server's next write.  It then stands where the server went down."""
+def _struck(group: Group, fault: InjectedFault, harm: int) -> int:
+    """A kill may wait, such as for its server's next write.  It then stands where the server went down.
+
+    One that strikes again in the restart stands where it last struck before the harm.
+    """
     if is_graceful(fault) or len(fault.takes_down) != 1:
         return fault.took_effect
     host, since, until = fault.takes_down[0], fault.took_effect, group.timeline.until(fault)
     others = (each.since for each in group.record.faults.during(since, until) if host in each.down)
     states = group.between(host, since, min([until, *(time for time in others if time > since)]))
-    return max(
-        (after.time for before, after in pairwise(states) if before.is_report and after.role == "down"), default=since
-    )
+    deaths = [after.time for before, after in pairwise(states) if before.is_report and after.role == "down"]
+    first = group.went_down(host, since, until)
+    return max((time for time in deaths if time <= harm or (first and time == first.time)), default=since)
 
 
 def _not_shown(faults: Sequence[InjectedFault]) -> str:

@@ -74,3 +74,11 @@ def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_pa
 def test_a_write_that_some_server_still_has_is_not_told_as_lost(tmp_path: Path) -> None:
     output = shown(ending_with(good(), n1=[[1, 1]], n2=[], n3=[]), tmp_path)
     assert "acknowledges a write that n2 will lack" in output
+
+
+def test_a_kill_stands_where_it_struck_although_its_restart_kills_again(tmp_path: Path) -> None:
+    story = good()
+    story.stopped("n1", at=7.112)
+    story.started("n1", at=7.114)
+    story.state("n1", at=7.111, accepted_epoch=1, current_epoch=1)
+    assert "5.100 s  n1 is killed (until 7.100 s)." in shown(story, tmp_path)

@@ -166,7 +166,7 @@ def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_teste
         assert "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms." in output
         assert "Not supported here: the fault delay" in output
     first_screen = (run / "report.html").read_text().partition('<section id="timeline"')[0]
-    for words in (">630 ms</a></dd>", ">610 ms</a></dd>", "be tested: the fault delay."):
+    for words in (">630 ms</a></dd>", ">610 ms</a></dd>", "Not supported here: the fault delay."):
         assert words in first_screen
 
 
