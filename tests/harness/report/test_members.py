@@ -92,7 +92,9 @@ def test_the_story_says_of_which_voters_a_majority_is(tmp_path: Path) -> None:
 def test_the_story_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
     story = view_of(two_majorities(), tmp_path)["opening"]
     assert story.why.endswith("; the addition of n4 was undecided at the time.")
-    assert ("n4 is added.", "f2") in [(line.text, line.fault) for line in story.lines]
+    assert [line.text for line in story.lines if line.fault == "f2"] == [
+        "The addition of n4 begins, and stays undecided."
+    ]
 
 
 def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path) -> None:
