@@ -128,7 +128,9 @@ const describeLease = (t, cluster) => {
 const describeMajority = (t, cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
   const hasDeciders = run.hosts.some(({ role }) => role === 'decider');
-  const lack = hasDeciders ? 'No healthy, eligible server has enough deciders' : 'No majority is known to be healthy and connected';
+  const lack = hasDeciders
+    ? 'No healthy, eligible server has enough deciders'
+    : 'No majority is known to be healthy and connected';
   if (!cluster.majority) return `${lack}, so no ${run.words.leader} is required.`;
   const isSound = (lane) => !isDown(lane, t, cluster) && !describeLinks(lane, cluster);
   const isWhole = run.lanes.every((lane) =>
