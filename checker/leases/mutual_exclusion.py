@@ -267,14 +267,14 @@ def describe_spans(spans: Sequence[Span]) -> str:
     """Says how long two candidates both acted.
 
     >>> describe_spans([(0, 250_000_000), (10**9, 10**9)]), describe_spans([(0, 10**9)] * 3)
-    ('for 250 ms and again for a moment', '3 times, for 3.00 s in all')
+    ('for 250 ms and again for a moment', 'for 3.00 s, in 3 stretches')
     """
 
     def length(parts: Sequence[Span]) -> str:
         return f"for {format_duration(length_s)}" if (length_s := _length_s(parts)) else "for a moment"
 
     if len(spans) > 2:
-        return f"{len(spans)} times, {length(spans)} in all"
+        return f"{length(spans)}, in {len(spans)} stretches"
     return " and again ".join(length([span]) for span in spans)
 
 

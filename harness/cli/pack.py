@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -41,8 +42,8 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
 
     Every command that takes a run also takes this file, and unpacks it next to itself.
     """
-    click.echo(packed_run.pack(run, out))
-    for line in _contents(run):
+    click.echo(pack := packed_run.pack(run, out))
+    for line in (*_contents(run), f"its receiver runs it with: onethrone run --schedule {shlex.quote(pack.name)}"):
         click.echo(f"onethrone: {line}", err=True)
 
 

@@ -12,6 +12,7 @@ import os
 import shlex
 import sys
 from dataclasses import dataclass
+from importlib.util import find_spec
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -219,9 +220,15 @@ def _in_simulator(options: _Options, folder: Path) -> int:
         click.echo(json.dumps(shrunk._asdict() | paths))
     else:
         again = shlex.join(["onethrone", "simulate", "--schedule", str(folder)])
-        steps = [f"pytest {shlex.quote(str(shrunk.test))}", again if progress.verbose else ""]
+        steps = [_pytest(str(shrunk.test)), again if progress.verbose else ""]
         _conclude(shrunk, shrunk.complete, folder, [], steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
+
+
+def _pytest(test: str) -> str:
+    """The command that runs a test.  Onethrone is installed without pytest."""
+    install = "" if find_spec("pytest") else " # once pytest is installed beside Onethrone: docs/install.md"
+    return f"pytest {shlex.quote(test)}{install}"
 
 
 def _conclude(
@@ -325,7 +332,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         rate = f"in {shrunk.case_failures} of {plural(shrunk.case_runs, 'run')}"
         others = f"cases of {join_with_and(list(cases))}, in {folder / CASES}" if cases else ""
         rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate), ("Also", others)]
-        again = f"pytest {shlex.quote(test)}" if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
+        again = _pytest(test) if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
         steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]
         _conclude(shrunk, shrunk.whole, folder / "failing", rows, steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID

@@ -98,7 +98,9 @@ class _Options:
 @click.option(
     "--seed", type=click.IntRange(0, SEED_MAX), help="Run this seed, and save its folder whatever the verdict."
 )
-@click.option("--seeds", metavar="A:B", help="Run seeds A to B-1, and save those that fail. Omit B for no limit.")
+@click.option(
+    "--seeds", metavar="A:B", help="Run seeds A to B-1, and save those that fail. Omit B for no limit. Default: 0:100."
+)
 @click.option("--until", metavar="10m", type=Duration(), help="Start no new runs after this long. Default: no limit.")
 @click.option("--servers", type=click.IntRange(3, 99), help="Number of servers. Default: 5, or the schedule's.")
 @click.option(

@@ -26,7 +26,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.formatting import truncate
-from onethrone.harness.report.next_steps import Briefing, brief
+from onethrone.harness.report.next_steps import Briefing, brief, has_given_schedule
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 
@@ -50,12 +50,13 @@ def conclusion(path: Path, verdict: Verdict, *, with_story: bool = True) -> str:
     briefing = Briefing()
     with warn_on_error(f"{path}: the story cannot be told"):
         briefing = brief(path, verdict)
+    other_faults = "other faults than those of its schedule" * (verdict.valid is True and has_given_schedule(path))
     rows = {
         "Reason": _reason(verdict),
         "Damage": " ".join(filter(None, _damage(verdict))),
         "Outage": _outage(verdict) if verdict.valid is True else "",
         "Tested": ", ".join(_tested(verdict)),
-        "Not tested": next(_untested(verdict), ""),
+        "Not tested": next(_untested(verdict), other_faults),
         "Report": report_in(resolve(path)) or "",
         "Next": briefing.step.command if briefing.step else "",
     }

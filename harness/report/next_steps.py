@@ -169,6 +169,12 @@ def _draws_faults(plan: Path) -> bool:
         return False
 
 
+def has_given_schedule(path: Path) -> bool:
+    """Whether this is the folder of a run on hosts whose faults were not drawn."""
+    plan = resolve(path) / "plan.toml"
+    return plan.exists() and not plan.with_name("simulated.json").exists() and not _draws_faults(plan)
+
+
 def _after_failure(
     folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
 ) -> Iterator[NextStep]:

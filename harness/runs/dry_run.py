@@ -74,7 +74,7 @@ def dry_run(plan: Plan, *, foreign: bool = False, verbose: bool = False) -> DryR
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
     unsafe = [] if registry.is_compose(plan.system) and not foreign else unsafe  # it would list a file of our own
     is_whole = verbose or foreign
-    lines = [*unsafe, *_describe_hosts(plan, system, ensemble)]
+    lines = [*unsafe, *_describe_hosts(plan, system, ensemble, is_whole)]
     if is_whole or not host_spec(plan.hosts).provisioned:
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
     lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
@@ -126,15 +126,16 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
         return attach(plan, Cluster(remotes, addresses, {}, privilege), directory, dry_run=True)
 
 
-def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble) -> Iterator[str]:
+def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_commands: bool) -> Iterator[str]:
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
         yield f"{spec.text} is made on this machine{spares}, and removed at the end."
     for service in () if plan.attach.enabled else system.profile().services:
-        command = " ".join(service.shell_commands.get("start", "").split()) or _one_line(service.argv)
-        what = f"the image {service.container.image}" if service.container else command
-        yield f"One more host runs the service {service.startup.name}: {what}"
+        command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
+        command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
+        what = f": the image {service.container.image}" if service.container else command
+        yield f"One more host runs the service {service.startup.name}{what}"
 
 
 def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:

@@ -84,6 +84,7 @@ def test_pack_names_the_uploads_that_stay_behind(run: Path, tmp_path: Path, caps
     assert capsys.readouterr().err.splitlines() == [
         "onethrone: the pack does not include /build/thingd; send that separately",
         "onethrone: nothing was masked; check the run's logs and files for secrets before you share it",
+        "onethrone: its receiver runs it with: onethrone run --schedule a.zip",
     ]
 
 
