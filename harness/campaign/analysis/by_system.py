@@ -173,7 +173,8 @@ class SystemResult(NamedTuple):
     @property
     def writes_unchecked(self) -> bool:
         """Whether it is valid although no run looked for lost writes."""
-        is_checked = self.checked_lease or self.counts.failover_cost or "durability" in self.counts.checked
+        looked_at = {*self.counts.checked, *self.counts.unclaimed}
+        is_checked = self.checked_lease or self.counts.failover_cost or "durability" in looked_at
         return bool(self.checked) and not is_checked
 
     @property

@@ -30,7 +30,7 @@ from onethrone.checker.name_outages import name_cause
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import DATA_FAULT, Valid
-from onethrone.checker.summary import LongestTimes
+from onethrone.checker.summary import LongestTimes, broken_unclaimed
 from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -198,6 +198,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Runs with an outage that a known limit covers, by the fault of the longest."""
     name_outages: dict[str, RunsOfJob] = {}
     """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
+    unclaimed: dict[str, RunsOfJob] = {}
+    """Promise -> number of runs that broke it, although it is not claimed and so not judged."""
     damage: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one."""
     kept_unsynced: RunsOfJob = 0
@@ -226,6 +228,12 @@ class Tally(msgspec.Struct, omit_defaults=True):
         return next((word for word in words if getattr(self, word)), "unknown")
 
     @property
+    def unclaimed_text(self) -> str:
+        """A sentence on `unclaimed`; or nothing."""
+        broken = [f"{name} in {plural(runs, 'run')}" for name, runs in self.unclaimed.items()]
+        return f"Broken, but not claimed: {join_with_and(broken)}." if broken else ""
+
+    @property
     def remarks(self) -> str:
         """Sentences on what is shown, and is no failure; or nothing."""
         outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
@@ -235,7 +243,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
         names = f"Outages that wrong names excuse: {join_with_and(outages)}." if outages else ""
         runs = plural(self.kept_unsynced, "run") if self.kept_unsynced else ""
         kept = runs and f"In {runs}, a power cut may have kept unsynced data, so its loss was not tested."
-        return " ".join(filter(None, [known, names, kept, *(each.sentence for each in listed)]))
+        return " ".join(filter(None, [self.unclaimed_text, known, names, kept, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
         for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
@@ -255,6 +263,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
         add_counts(self.untried, other.untried)
         add_counts(self.known_limits, other.known_limits)
         add_counts(self.name_outages, other.name_outages)
+        add_counts(self.unclaimed, other.unclaimed)
         for key, codes in other.damage.items():
             add_counts(self.damage.setdefault(key, {}), codes)
 
@@ -295,6 +304,8 @@ class JobOutcome(Tally):
         self.failover_cost = verdict.failover_cost
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
         self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
+        if not verdict.failover_cost:  # that has a primary's losses
+            self.unclaimed = {each.name: 1 for each in broken_unclaimed({r.name: r for r in verdict.results})}
         held = [result.name for result in verdict.results if result.status == "valid"]
         self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
         self.untried = {result.name: 1 for result in verdict.results if result.status == "not tested"}

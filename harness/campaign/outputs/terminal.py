@@ -96,7 +96,8 @@ def _other_damage(
     """The harm that broke no promise.  No failure may hide the writes that a primary lost."""
     systems = results.verdict.systems
     if not shown:
-        return f"{costs(systems, describe)} {results.totals.overall.limited.sentence}".strip()
+        overall = results.totals.overall
+        return " ".join(filter(None, [costs(systems, describe), overall.unclaimed_text, overall.limited.sentence]))
     losers = {
         target for about in shown if about.failure.damage[0].code == "lost-write" for target in about.failure.targets
     }

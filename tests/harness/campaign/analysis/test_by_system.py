@@ -14,6 +14,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.summary import LongestTimes
+from onethrone.checker.verdict import check
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.campaign.analysis.failure_details import kept
 from onethrone.harness.campaign.analysis.results import read as read_results
@@ -23,6 +24,7 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
 from onethrone.harness.campaign.planning.plan import Target
+from tests.checker.story import Story
 from tests.support.campaign_folders import counted_campaign, failing
 from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
@@ -168,6 +170,21 @@ def test_a_bug_that_never_comes_first_in_a_run_gets_its_own_card(
         card.failure.id: (sorted(each.case.promise for each in card.cases), card.failure.runs)
         for card in read_results(night).failures
     }
+
+
+def test_a_valid_campaign_says_that_writes_were_lost_although_nobody_claimed_to_keep_them(tmp_path: Path) -> None:
+    history = Story(3, unjudged=["durability"])
+    history.elect("n3", epoch=1, at=0.5)
+    history.create(1, at=1)
+    history.phase("end", at=5)
+    for host in history.hosts:
+        history.read_all(host, [], at=6)
+    history.end(at=7)
+    run = held("etcd 3.4.23")
+    run.note_checked(check(history.write(tmp_path / "history.jsonl")))
+    ending = terminal.result(read_results(counted_campaign(tmp_path / "n", TARGETS[:1], ("etcd", run))))
+    assert "Broken, but not claimed: durability in 1 run." in ending
+    assert "lost writes" not in ending
 
 
 def test_the_headline_counts_a_damage_in_all_failures_that_did_it(tmp_path: Path) -> None:
