@@ -126,6 +126,8 @@ def test_compose_services_are_refused_as_candidates(example: Path, tmp_path: Pat
     [
         ('lock file "./.s.PGSQL.5002.lock" is empty', True),
         ("could not create any Unix-domain sockets", True),
+        ("according to history file, WAL location 0/4000000 belongs to timeline 3", True),
+        ("shutting down due to startup process failure", True),
         ("the database system is starting up", False),
         ("could not connect to the primary server: Connection refused", False),
     ],
