@@ -752,6 +752,14 @@ class Recovered(msgspec.Struct):
     longest_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
 
 
+class CpuWait(msgspec.Struct, frozen=True, gc=False):
+    """The value of `cpu-wait`: how the server spent the last `span_ns`, while other processes competed for the CPU."""
+
+    span_ns: Annotated[int, msgspec.Meta(gt=0, le=BOUND_MAX_S * 10**9)]
+    ran_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)]
+    waited_ns: Annotated[int, msgspec.Meta(gt=0, le=BOUND_MAX_S * 10**9)]
+
+
 class Size(msgspec.Struct, frozen=True, gc=False):
     """How much a fault disturbs each link, clock or disk that it hits (`checker.facts.sizes`)."""
 

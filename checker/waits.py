@@ -9,10 +9,12 @@ The rules:
 
 1.  The bound grows by what small faults and wrong names can add.
 2.  The mild clock stops while one of the hosts may be starved, or a step of the nemesis is about to fail.  It starts
-    again after a possible stall, and after each `Doubt`.
-3.  The harsh clock stops for the time a host is known to have lost, and while the nemesis awaits a clear answer.  It
-    starts again after a measured stall.  These excuses count only if they add up to at most one bound, in a wait of at
-    most three.  Otherwise a few stalls could explain an outage of any length.
+    again after a possible stall, and after each `Doubt`.  If it still exceeds the bound, the delay that the servers'
+    waits for a CPU can explain is subtracted (`checker.facts.cpu_waits`).
+3.  The harsh clock stops while a whole host was suspended, and while the nemesis awaits a clear answer.  It starts
+    again after a suspension that was a stall.  These excuses count only if they add up to at most one bound, in a wait
+    of at most three.  Otherwise a few stalls could explain an outage of any length.  A lack of CPU time does not stop
+    this clock: nobody knows whether the servers would have met the deadline on an idle machine.
 
 Example: the bound is 3 s.  Nobody leads for 5 s, and the new leader's report has an error of 1 s.  The mild wait is
 4 s, so that is a violation.  With an error of 2.5 s the waits are 2.5 s and 7.5 s, and the run is unknown.
@@ -23,10 +25,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from onethrone.checker.facts import names, sizes, starvation
+from onethrone.checker.facts import cpu_waits, names, sizes, starvation
 from onethrone.checker.facts.fact import Doubt
-from onethrone.checker.facts.intervals import NEVER, Intervals
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason, seconds
 
 
@@ -44,6 +47,8 @@ class Duty(NamedTuple):
     """Those that only this promise has, such as a witness against the reports."""
     askers: frozenset[str] = frozenset()
     """The hosts whose wrong names add to the bound, if not all do."""
+    depends_on: frozenset[str] = frozenset()
+    """Other servers that the hosts need, and whose waits for a CPU therefore delay them too."""
 
 
 class Wait(NamedTuple):
@@ -133,8 +138,12 @@ def measure(table: Table, mild: Sequence[Duty], harsh: Iterable[Duty]) -> Measur
     return Measurement(waits, unclear)
 
 
-def mild_waits(table: Table, duty: Duty) -> Iterator[Wait]:
-    """Yields the waits of a duty by rule 2."""
+def mild_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator[Wait]:
+    """Yields the waits of a duty by rule 2.
+
+    A run that is still going on asks many times a second.  It passes `now_ns`, to skip the costly CPU delay of waits
+    that are not overdue yet.
+    """
     doubts = Intervals((doubt.since, doubt.until) for doubt in duty.doubts)
     for whole in _waits(table, duty):
         starved = starvation.near(table, duty.hosts, whole.since, whole.until)
@@ -143,7 +152,18 @@ def mild_waits(table: Table, duty: Duty) -> Iterator[Wait]:
         stalls = _stalls(table, starved)
         restarts = doubts | Intervals((stall.earliest, stall.latest) for stall in stalls if not stall.stood_still)
         for span in Intervals(_in_doubt(table, duty.hosts).gaps(whole.since, whole.until)) - restarts:
-            yield from _split_by_standstills(wait.part(*span), [stall for stall in stalls if stall.stood_still])
+            for part in _split_by_standstills(wait.part(*span), [stall for stall in stalls if stall.stood_still]):
+                yield _without_cpu_delay(table, part) if part.overdue_at < now_ns else part
+
+
+def _cpu_delay(table: Table, wait: Wait) -> cpu_waits.CpuDelay:
+    return cpu_waits.delay(table, wait.duty.hosts | wait.duty.depends_on, wait.counted)
+
+
+def _without_cpu_delay(table: Table, wait: Wait) -> Wait:
+    """Starts the clock later, by the delay that waiting for a CPU can explain."""
+    explained_ns = _cpu_delay(table, wait).explained_ns(wait.bound_ns)
+    return wait._replace(counted=wait.counted.within(wait.counted.after(explained_ns), wait.until))
 
 
 def _stalls(table: Table, starved: list[starvation.Period]) -> list[starvation.Period]:
@@ -168,10 +188,12 @@ def _split_by_standstills(wait: Wait, stalls: list[starvation.Period]) -> Iterat
 def _harsh_overruns(table: Table, duty: Duty) -> Iterator[Wait]:
     """Yields the waits of a duty that exceed the bound by rule 3.  A standstill may lie at either end of its period."""
     for wait in _waits(table, duty, longer_than_ns=duty.bound_ns):
-        counted = wait.counted - table.when("starved", of=duty.hosts).sure - table.when("unanswered", "failing").sure
-        stalls = _stalls(table, starvation.near(table, duty.hosts, wait.since, wait.until))
-        early = table.when("stalled", of=duty.hosts).sure
-        late = Intervals((one.until - one.delay_ns if one.stood_still else one.since, one.until) for one in stalls)
+        standstills = [one for one in starvation.near(table, duty.hosts, wait.since, wait.until) if one.stood_still]
+        suspended = Intervals((one.since, one.delay_ends) for one in standstills)
+        counted = wait.counted - suspended - table.when("unanswered", "failing").sure
+        stalls = _stalls(table, standstills)
+        early = Intervals((one.since, one.delay_ends) for one in stalls)
+        late = Intervals((one.until - one.delay_ns, one.until) for one in stalls)
         parts = [*early.gaps(wait.since, wait.until), *late.gaps(wait.since, wait.until)]
         longest_ns = max((counted.within(*part).length_ns for part in parts), default=0)
         excused_ns = wait.counted.length_ns - counted.length_ns
@@ -206,8 +228,8 @@ def _name_doubt(table: Table, wait: Wait, own: Sequence[Doubt]) -> Reason:
         doubts.insert(0, Reason("crashed", message, tuple(crashed)))
     if unverified := ", ".join(_unverified(table, *span)):
         doubts.append(Reason("in-doubt", f"a fault may have been active that was never verified ({unverified})"))
-    if starved := [host for host in table.hosts("starved", *span) if host in hosts]:
-        doubts.append(Reason("starved", f"{', '.join(starved)} ran short of CPU time then", tuple(starved)))
+    if busy_machine := _lack_of_cpu(table, wait):
+        doubts.append(busy_machine)
     if table.when("changing", "joining").may.overlapping(*span):
         doubts.append(Reason("in-doubt", "a change of members was undecided then"))
     if looping := [fact.host for fact, away in table.rows("absent") if len(away.may.overlapping(*span)) > 1]:
@@ -218,6 +240,19 @@ def _name_doubt(table: Table, wait: Wait, own: Sequence[Doubt]) -> Reason:
     if not doubts and all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= wait.until):
         doubts.append(Reason("in-doubt", "the hosts were slow to verify a fault"))
     return doubts[0] if doubts else Reason("clock-error", "the hosts' clocks are too uncertain to tell")
+
+
+def _lack_of_cpu(table: Table, wait: Wait) -> Reason | None:
+    """Returns a reason if a busy machine may be why this wait exceeded its bound."""
+    advice = "run it again on a less busy machine, or with fewer servers or longer timeouts"
+    delay = _cpu_delay(table, wait)
+    # If it explains less than half of the excess, another uncertainty is the better explanation.
+    if delay.lost_ns and 2 * delay.explained_ns(wait.bound_ns) >= wait.counted.length_ns - wait.bound_ns:
+        problem = f"{join_with_and(delay.hosts)} waited for a CPU for up to {seconds(delay.lost_ns)} s of that time"
+        return Reason("starved", f"{problem}; {advice}", tuple(delay.hosts))
+    if starved := [host for host in table.hosts("starved", wait.since, wait.until) if host in wait.duty.hosts]:
+        return Reason("starved", f"{', '.join(starved)} ran short of CPU time then; {advice}", tuple(starved))
+    return None
 
 
 def _unverified(table: Table, since: int, until: int) -> Iterator[str]:

@@ -285,16 +285,16 @@ class ConvergenceWatch(Watch):
 # ---- what the table says about the present ---------------------------------------------------------------------------
 
 
-def _open_waits(table: Table, duty: Duty) -> Iterator[Wait]:
+def _open_waits(table: Table, duty: Duty, now_ns: int) -> Iterator[Wait]:
     """The mild waits since the duty was last met."""
     for since, until in duty.met.gaps(duty.since, duty.until)[-1:]:
         if until == FOREVER:
-            yield from mild_waits(table, duty._replace(since=since))
+            yield from mild_waits(table, duty._replace(since=since), now_ns)
 
 
 def has_missed(table: Table, duty: Duty, now_ns: int) -> bool:
     """Whether a duty that is not met now has exceeded its bound."""
-    return any(wait.overdue_at < now_ns for wait in _open_waits(table, duty))
+    return any(wait.overdue_at < now_ns for wait in _open_waits(table, duty, now_ns))
 
 
 def clock_runs(table: Table, duty: Duty, now_ns: int) -> bool:

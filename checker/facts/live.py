@@ -72,6 +72,8 @@ class LiveTable:
                     self._record.known_until = FOREVER
                 elif type(op.process) is int:
                     self._add_client_op(self._record, op)
+                elif op.f == "cpu-wait" and op.process != "nemesis":  # it changes no fact, so the table stays valid
+                    self._record.extend([op])
                 elif op.process == "nemesis" or (op.f not in IGNORED and not self._repeats_role(op)):
                     self._add_event(self._record, op)
             except InvalidValue:
@@ -127,6 +129,7 @@ class LiveTable:
         """Drops the faults that were over, and the reports that were replaced, this long ago.  No clock may run."""
         table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
         del record.clients[:-1]
+        record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
         if table.ops("reconfigure") or table.when("data").may or table.run.replication:
             return  # these leave facts that depend on old reports
         lasting = {one.fault for one in names.wrong_times(table) if one.over > then}

@@ -29,6 +29,7 @@ from onethrone.checker.schema import (
     UNSORTED_REPORTS,
     Act,
     Connected,
+    CpuWait,
     End,
     FaultOp,
     GroupLabel,
@@ -77,6 +78,7 @@ _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
     "snapshot": Snapshot,
     "starved": Starved,
     "recovered": Recovered,
+    "cpu-wait": CpuWait,
     "members": Members,
     "act": Act,
     "lead": Lead,
@@ -125,6 +127,8 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
         kind = _SERVER_OPS.get(f)
     elif process == "nemesis":
         kind = FaultOp
+    elif f == "cpu-wait" and run is not None and process in run.services:
+        kind = CpuWait
     else:
         kind = _CONTROLLER_OPS.get(f) if process == "controller" else None
     if kind is None:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from onethrone.checker.facts.parsing import parse_value
 from onethrone.checker.history import Op
-from onethrone.checker.schema import End, InvalidValue, Reconfigure, RunOp
+from onethrone.checker.schema import CpuWait, End, InvalidValue, Reconfigure, RunOp
 
 
 class Record:
@@ -21,6 +21,8 @@ class Record:
     def __init__(self, first: Op) -> None:
         self.events: list[Op] = []
         """The ops of hosts, nemesis and controller that `checker.schema` has a type for, other than `run`."""
+        self.cpu_waits: list[Op] = []
+        """The ops `cpu-wait`.  A busy machine reports many, and they change no fact, so they are not among `events`."""
         self.remarks: list[Op] = []
         """Their other ops, such as `status` and `complaint`, with plain values."""
         self.clients: list[Op] = []
@@ -40,12 +42,13 @@ class Record:
         self.run: RunOp = self.first.value
 
     def __len__(self) -> int:
-        return 1 + len(self.events) + len(self.remarks) + len(self.clients)
+        return 1 + len(self.events) + len(self.cpu_waits) + len(self.remarks) + len(self.clients)
 
     @property
     def last(self) -> Op:
         """The last op of the file."""
-        return max([self.first, *self.events[-1:], *self.remarks[-1:], *self.clients[-1:]], key=lambda op: op.index)
+        lasts = [*self.events[-1:], *self.cpu_waits[-1:], *self.remarks[-1:], *self.clients[-1:]]
+        return max([self.first, *lasts], key=lambda op: op.index)
 
     @property
     def lines_missing(self) -> int:
@@ -74,6 +77,9 @@ class Record:
             self.remarks.append(op)
             return
         kind = type(op.value)
+        if kind is CpuWait:
+            self.cpu_waits.append(op)
+            return
         if kind is RunOp:
             raise InvalidValue("a second run op: a history holds only one run")
         if kind is Reconfigure:

@@ -43,6 +43,11 @@ class Period(NamedTuple):
         """The longest delay; the period's length if none was reported."""
         return self.until - self.since if self.reported_ns is None else self.reported_ns
 
+    @property
+    def delay_ends(self) -> int:
+        """When the longest delay ends, if it is at the beginning of the period."""
+        return min(self.since + self.delay_ns, self.until)
+
 
 @derived
 def periods(table: Table) -> list[Period]:
@@ -72,7 +77,7 @@ def _period(host: str, starved: list[Op], recovered: Op | None) -> Period:
 def facts(table: Table) -> Rows:
     """Yields `starved` and `stalled`."""
     for period in periods(table.root):
-        lost_until = min(period.since + period.delay_ns, period.until)
+        lost_until = period.delay_ends
         if not period.stood_still:
             lost_until = max(lost_until, period.until - RECOVERY_NS)
         lost, whole = Intervals([(period.since, lost_until)]), Intervals([(period.since, period.until)])

@@ -76,7 +76,10 @@ def check(table: Table) -> Result:
             continue
         asked = _due(table, host).within(misses[0].invoke.time, min(met_at, max(one.answer.time for one in misses)))
         doubts = list(_doubts(table, host, misses))
-        mild = [Duty(frozenset([host]), *span, bound_ns(table.run), doubts=doubts) for span in asked]
+        mild = [
+            Duty(frozenset([host]), *span, bound_ns(table.run), doubts=doubts, depends_on=_leaders(table, *span))
+            for span in asked
+        ]
         breaks = [Doubt(INTERRUPTED, ("wait",), one.until, later.since) for one, later in pairwise(mild)]
         harsh = [one._replace(until=mild[-1].until, paused=ALWAYS - asked, doubts=breaks) for one in mild[:1]]
         waits = measure(table.written, mild, harsh)
@@ -87,6 +90,11 @@ def check(table: Table) -> Result:
             reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
         longest_s = max(longest_s, waits.longest_s)
     return findings.result({"bound_s": seconds(bound_ns(table.run)), "longest_s": longest_s}, reasons)
+
+
+def _leaders(table: Table, since: int, until: int) -> frozenset[str]:
+    """The servers from which a member has to catch up during this span."""
+    return frozenset(table.written.hosts("leads", since, until))
 
 
 @derived

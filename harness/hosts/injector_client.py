@@ -6,7 +6,8 @@
 
 The model.  An `Injector` has a channel to its host's daemon (see `nemesis.injector` for the protocol), a thread that
 reads it, and a table of requests that are not answered yet.  The stamps of all messages go into a `HostClock` and a
-`WallClock`, which map the host's times to ours.
+`WallClock`, which map the host's times to ours.  Log lines and events go to a second thread, in their order, so that a
+reply never waits for a flood of log lines to be parsed.
 
 The rules:
 
@@ -16,7 +17,9 @@ The rules:
     events at their number: nothing is lost and nothing comes twice.  When that fails for twice `heal_after_s`, the
     host has healed itself and is *lost*: every request to it fails at once.
 3.  Nothing counts as received before it was used, and nothing that fails here is ignored: whatever else
-    ends the thread that reads makes the host lost, with the reason.
+    ends either thread makes the host lost, with the reason.
+4.  A request normally returns after the lines and events that preceded its reply were delivered.  It waits for that no
+    longer than `CATCH_UP_S`.  A caller that depends on that order must call `catch_up` or `drain`.
 """
 
 from __future__ import annotations
@@ -31,10 +34,12 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from onethrone.harness import DeadlinePassed, HostError, describe_unexpected
 from onethrone.harness.common import signals
+from onethrone.harness.hosts.delivery_queue import DeliveryQueue
 from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
 from onethrone.harness.hosts.reboots import BootClock
 from onethrone.harness.hosts.ssh.process import RemoteProcess
@@ -55,6 +60,10 @@ STALLED = "stalled"
 """An event that we derive from the host's clock, since the host cannot notice it: a `Stall`."""
 HEARTBEAT_S = 0.5
 SEND_DEADLINE_S = 2.0
+CATCH_UP_S = 1.0
+"""Maximum seconds that a reply waits for the lines and events before it to be delivered."""
+CLOSE_S = 20.0
+"""Maximum seconds that `close` waits for each of the two threads."""
 
 
 @dataclass(frozen=True)
@@ -95,6 +104,10 @@ class _Pending:
         self.answered = threading.Event()
         self.any_answered: threading.Event | None = None
         """Set with `answered`, for a caller that waits for one of several."""
+        self.deliveries_before = 0
+        """How many deliveries had been queued when the answer came."""
+        self.answered_at = 0.0
+        """When the answer came, by `time.monotonic`."""
 
     def settle(self, answer: Answer) -> None:
         self.answer = answer
@@ -118,8 +131,8 @@ class Injector:
     ) -> None:
         """`privilege` is what a command begins with to run as root: "" or "sudo -n ".
 
-        `on_lines(host, stream, lines)` and `on_event(host, event)` are called by the thread that reads.  If one raises,
-        the host is lost.
+        `on_lines(host, stream, lines)` and `on_event(host, event)` are called in order, by one background thread.  If
+        one raises, the host is lost.
         """
         self.host = remote.name
         self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, heal_after_s)
@@ -155,6 +168,10 @@ class Injector:
         self._pending: dict[int, _Pending] = {}
         self._pings: deque[int] = deque()
         self._streams: dict[str, tuple[str, int]] = {}
+        """By stream: its path, and the offset up to which it was received."""
+        self._processed: dict[str, int] = {}
+        """By stream: the offset up to which it was delivered."""
+        self._deliveries = DeliveryQueue(f"injector-{self.host}-deliveries", self._on_failure)
         self._next_event = 0
         self._process: RemoteProcess | None = None
         self._reader: threading.Thread | None = None
@@ -191,12 +208,14 @@ class Injector:
 
         `streams`: how many whole lines each file still has, and their bytes.  Raises HostError.
         """
+        self.catch_up(deadline_s)  # what is still queued has the times of the previous boot
         with self._lock:
             process, self._next_event = self._process, 0
             self.boot_clock.booted()
             self.clock, self.wall_clock = HostClock(), WallClock()
             for stream, (lines, size) in streams.items():
                 self._streams[stream] = (self._streams[stream][0], size)
+                self._processed[stream] = size
                 self._lost_lines[stream] = self.received.get(stream, 0) - lines
         if process is not None:
             process.close()
@@ -215,7 +234,8 @@ class Injector:
         if process is not None:
             process.close()
         if self._reader is not None and self._reader is not threading.current_thread():
-            self._reader.join(timeout=20)
+            self._reader.join(timeout=CLOSE_S)
+        self._deliveries.wait_for(self._deliveries.added, CLOSE_S)
         self.give_up("the controller has left")
 
     def shutdown(self, deadline_s: float = 30.0) -> Answer:
@@ -255,6 +275,7 @@ class Injector:
         any(pending.answered.wait(slice_s) for slice_s in signals.slices(until - time.monotonic()))
         with self._lock:
             self._pending.pop(pending.number, None)
+        self._deliveries.wait_for(pending.deliveries_before, pending.answered_at + CATCH_UP_S - time.monotonic())
         reason = f'no answer to "{pending.do}" in time'
         return pending.answer or Answer(False, error=reason, unknown=True, host=self.host)
 
@@ -264,7 +285,7 @@ class Injector:
             process = self._process
             if process is None:
                 return
-            pending = self.prepare({"do": "ping"})
+            pending = self.prepare({"do": "ping", "processed": self._processed})
             self._pings.append(pending.number)
             self._pending[pending.number] = pending
             if len(self._pings) > 4:
@@ -277,8 +298,17 @@ class Injector:
         """Pass to `on_lines` every line of the host's file from `offset` on, as it grows."""
         with self._lock:
             self._streams[stream] = (path, offset)
+            self._processed[stream] = offset
             self.received.setdefault(stream, 0)
         self.request("tail", deadline_s, stream=stream, path=path, offset=offset).expect()
+
+    def catch_up(self, deadline_s: float) -> None:
+        """Wait until the lines and events that were received so far have been delivered.  Raises HostError."""
+        count = self._deliveries.added
+        slices_s = signals.slices(deadline_s * self.slowness)
+        if not any(self._deliveries.wait_for(count, slice_s) for slice_s in slices_s):
+            problem = "the controller cannot parse the server's log as fast as it grows; make the server log less"
+            raise DeadlinePassed(self.host, problem)
 
     def drain(self, deadline_s: float = 30.0, shutdown_ns: int | None = None) -> dict[str, dict[str, int]]:
         """By stream: how many lines the file holds ("sent") and how many came ("received"), after all that were there.
@@ -286,8 +316,12 @@ class Injector:
         A last line without an end is one, too, unless it began after `shutdown_ns`, by our `time.monotonic_ns`:
         a signal of ours has torn that one.  Raises HostError.
         """
-        counts = {}
-        for stream, summary in self.request("drain", deadline_s).expect()["streams"].items():
+        counts, began = {}, time.monotonic()
+        summaries = self.request("drain", deadline_s).expect()["streams"]
+        self.catch_up(max(CATCH_UP_S, deadline_s - (time.monotonic() - began) / self.slowness))
+        if self.lost:
+            raise HostError(self.host, self.lost)
+        for stream, summary in summaries.items():
             is_lost = summary["rest"] and not self._is_after(summary["whole_at"], shutdown_ns)
             rest = [summary["rest"]] if is_lost else []
             if rest:
@@ -359,9 +393,12 @@ class Injector:
         """The reader thread.  If it fails, the host is lost."""
         try:
             self._read_loop()
-        except Exception as error:
-            LOG.exception("%s: its messages cannot be read", self.host)
-            self.give_up(f"the controller could not read its messages any more: {describe_unexpected(error)}")
+        except Exception as error:  # noqa: BLE001 - it is logged, and reported as the loss of the host
+            self._on_failure(error)
+
+    def _on_failure(self, error: Exception) -> None:
+        LOG.error("%s: its messages cannot be read", self.host, exc_info=error)
+        self.give_up(f"the controller could not read its messages any more: {describe_unexpected(error)}")
 
     def _read_loop(self) -> None:
         silent_ns = int(self._deadlines.blocking(max(4 * HEARTBEAT_S, min(10.0, self._heal_after_s / 3))) * 1e9)
@@ -432,6 +469,7 @@ class Injector:
             waiter.settle(Answer(False, error=reason, unknown=True, host=self.host))
         if not reported and self._on_event is not None:
             self._on_event(self.host, {"event": "lost", "reason": reason})
+        self._deliveries.close()
 
     # ---- messages ----------------------------------------------------------------------------------------------------
 
@@ -465,12 +503,17 @@ class Injector:
             return
         if push["offset"] > expected:
             raise HostError(self.host, f"{stream} leaps from {expected} to {push['offset']}")
+        with self._lock:
+            self._streams[stream] = (path, push["next"])
+        self._deliveries.add(partial(self._deliver_push, push))
+
+    def _deliver_push(self, push: dict[str, Any]) -> None:
         # On a new channel the host does not know it; but these lines come after those before them.
         self.lines_window_ns = (max(push.get("since", 0), self.lines_window_ns[0]), push["sent"])
         self.lines_offset = push["offset"]
-        self._deliver(stream, push["lines"])
+        self._deliver(push["stream"], push["lines"])
         with self._lock:
-            self._streams[stream] = (path, push["next"])
+            self._processed[push["stream"]] = push["next"]
 
     def _deliver(self, stream: str, lines: list[Line]) -> None:
         if self._on_lines is not None:
@@ -483,11 +526,13 @@ class Injector:
         if missed < 0:
             return
         self._next_event = event["seq"] + 1
-        if self._on_event is None:
-            return
         if missed:  # the host keeps the last few thousand only
-            self._on_event(self.host, {"event": "missed", "count": missed})
-        self._on_event(self.host, event)
+            self._queue_event({"event": "missed", "count": missed})
+        self._queue_event(event)
+
+    def _queue_event(self, event: dict[str, Any]) -> None:
+        if self._on_event is not None:
+            self._deliveries.add(partial(self._on_event, self.host, event))
 
     def _on_answer(self, message: dict[str, Any], received: int) -> None:
         with self._lock:
@@ -496,8 +541,9 @@ class Injector:
             return
         if pending.attempts == 1:  # of a request sent twice nobody knows which sending was answered
             stall = self.clock.exchange(pending.sent_ns, message["received"], message["sent"], received)
-            if stall is not None and self._on_event is not None:
-                self._on_event(self.host, {"event": STALLED, **stall._asdict()})
+            if stall is not None:
+                self._queue_event({"event": STALLED, **stall._asdict()})
+        pending.deliveries_before, pending.answered_at = self._deliveries.added, time.monotonic()
         began, error = self._to_controller_time(pending.sent_ns, message.get("began") or message["received"], received)
         done, _ = self._to_controller_time(pending.sent_ns, message.get("done") or message["sent"], received)
         pending.settle(

@@ -11,9 +11,10 @@ came from the last one.  Only the report reads this file.  No verdict depends on
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, BinaryIO
 
 import msgspec
 
@@ -42,10 +43,38 @@ class Batch(msgspec.Struct, omit_defaults=True, gc=False):
     """In a file's first batch: the host's wall clock at `until`, in nanoseconds since 1970."""
 
 
-def append(folder: Path, batch: Batch) -> None:
-    """Adds a batch to the index of a run.  If the disk is full, the history reports that."""
-    with contextlib.suppress(OSError), (folder / FILE_NAME).open("ab") as file:
-        file.write(msgspec.json.encode(batch) + b"\n")
+class IndexWriter:
+    """Appends to the index in a run's folder.  Threads may share it.
+
+    Each host adds up to 50 batches a second.  So a batch costs one system call, outside any lock: on a busy machine,
+    threads that take turns at a lock fall many seconds behind their hosts.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / FILE_NAME
+        self._file: BinaryIO | None = None
+        self._lock = threading.Lock()
+        self._is_closed = False
+
+    def append(self, batch: Batch) -> None:
+        """Adds a batch, unless the writer is closed.  If the disk is full, the history reports that."""
+        with contextlib.suppress(OSError, ValueError):  # ValueError: it was closed meanwhile
+            if self._file is None:
+                self._open()
+            if self._file is not None:
+                self._file.write(msgspec.json.encode(batch) + b"\n")
+
+    def _open(self) -> None:
+        with self._lock:
+            if self._file is None and not self._is_closed:
+                self._file = self._path.open("ab", buffering=0)
+
+    def close(self) -> None:
+        """Closes the file.  Later batches are dropped."""
+        with self._lock:
+            self._is_closed = True
+            if self._file is not None:
+                self._file.close()
 
 
 def read(folder: Path) -> Iterator[Batch]:

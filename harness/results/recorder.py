@@ -78,6 +78,7 @@ class Recorder(Writer):
         self._ended = False
         self._held: list[Report] | None = None
         self._append_lock = threading.RLock()
+        self._log_index = log_index.IndexWriter(path.parent)
 
     def now(self) -> int:
         """The run time now, in nanoseconds."""
@@ -168,8 +169,7 @@ class Recorder(Writer):
     def append_lines(self, batch: log_index.Batch) -> None:
         """Record when lines of a log appeared.  The times of `batch` are on our monotonic clock."""
         since, until = (max(0, time_ns - self.origin_ns) for time_ns in (batch.since, batch.until))
-        with self._append_lock:
-            log_index.append(self.path.parent, msgspec.structs.replace(batch, since=since, until=until))
+        self._log_index.append(msgspec.structs.replace(batch, since=since, until=until))
 
     def save_copy(self, path: Path, end: Mapping[str, Any]) -> None:
         """Copy the history so far, and close the copy with an op `end` of this value.  Raises OSError."""
@@ -181,6 +181,8 @@ class Recorder(Writer):
             copy.write(encode(last))
 
     def close(self) -> None:
+        with contextlib.suppress(OSError):
+            self._log_index.close()
         with contextlib.suppress(OSError):  # what could not be written has been reported
             self.sync()
         super().close()

@@ -220,6 +220,7 @@ class Deployment:
         """
         is_used = host not in self.installation.unstarted
         self.leave(host, deadline_s)
+        self._injectors[host].catch_up(deadline_s)  # the old server's last lines belong to the old parser
         self._joined[host] = members
         spec = self.installation.replace_server(host, members)
         self.intake.replace_server(host, spec)
@@ -394,7 +395,7 @@ class Deployment:
                 self._retry_if_rejoining(host)
 
     def _retry_if_rejoining(self, host: str) -> None:
-        """Only we know whether it had rejoined.  This thread delivers the answer, so it cannot wait for one."""
+        """Only we know whether it had rejoined.  Waiting for the answer would hold up the host's other events."""
         if host in self._monitor.processes.rejoining and not self._monitor.members.may_be_removed(host):
             injector = self._injectors[host]
             injector.send(injector.prepare(Request(do="retry")))

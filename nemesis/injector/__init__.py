@@ -16,6 +16,7 @@ The protocol: one JSON object a line, both ways.
     <- {"id": 18, "ok": false, "error": "what is wrong, and what to do"}
     <- {"event": "stopped", "seq": 4, "host_time": 81240000000, ...}
     <- {"stream": "events", "offset": 0, "next": 812, "lines": ["...", "..."]}
+    -> {"id": 19, "do": "ping", "processed": {"events": 812}}
 
 All times are nanoseconds of the host's CLOCK_MONOTONIC.  `began` and `done` enclose the action and its verification;
 `received` is when the line was read.  Every message of ours has timestamps, too (`nemesis.injector.daemon.timestamps`).

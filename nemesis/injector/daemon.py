@@ -11,6 +11,8 @@ The rules:
 2.  There is one connection; a new one replaces the old one.  Its streams have to be asked for again, from the offsets
     that the controller has.  Events are numbered and kept (the last 4,096) for the same reason.
 3.  What cannot be sent is not collected: above a bound no stream is read, and above a larger one the connection is cut.
+4.  A ping says how far the controller has processed each stream, and we send at most `UNPROCESSED_MAX_BYTES` beyond
+    that.  So the controller can always read the next reply, and the rest of a flood of log lines waits in its file.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ import time
 import traceback
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import PROTOCOL
+from onethrone.nemesis.injector import PROTOCOL, cpu_wait
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.file_streams import FileStream
@@ -47,6 +49,8 @@ REPLAY_MAX = 4096
 """Maximum number of answers, and of events, that are kept for a controller that reconnects."""
 STREAMS_PAUSE_BYTES = 1 << 20
 """Read no stream while more than this waits to be sent."""
+UNPROCESSED_MAX_BYTES = 8 << 20
+"""Stop reading a stream while the controller has yet to process this much of it."""
 CONNECTION_CUT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
 TAIL_PERIOD_S = 0.02
@@ -75,8 +79,14 @@ class ControlConnection:
         self.incoming = b""
         self.outgoing = bytearray()
         self.tails: dict[str, FileStream] = {}
+        self.processed: dict[str, int] = {}  # by stream, the offset that the controller's last ping gave
         self.too_long = False  # we are inside a line that is too long, and drop it
         self.greeted = False  # `hello` came: from then on events are pushed when they happen
+
+    def has_room_for(self, tail: FileStream) -> bool:
+        """Whether more lines of this stream may be sent now."""
+        unprocessed_bytes = tail.offset - self.processed.get(tail.stream, tail.offset)
+        return len(self.outgoing) < STREAMS_PAUSE_BYTES and unprocessed_bytes < UNPROCESSED_MAX_BYTES
 
 
 class Daemon:
@@ -104,6 +114,7 @@ class Daemon:
         self.host = Host(folder, self.notify, self.later, self.update_watchdog)
         self.operations = Operations(self.host)
         self.starvation = StarvationMonitor()
+        self._cpu_wait = cpu_wait.CpuWaitMeter()
 
     # ---- the loop --------------------------------------------------------------------------------------------------
 
@@ -127,6 +138,7 @@ class Daemon:
         self.later(0.1, self._watch_silence)
         self.later(TAIL_PERIOD_S, self._read_tails)
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
+        self.later(cpu_wait.SAMPLE_PERIOD_S, self._watch_cpu_wait)
         self.later(DISK_PERIOD_S, self._watch_disks)
         self.later(PEERS_PERIOD_S, self._watch_peers)
         self.later(RESTART_PERIOD_S, self._restart_servers)
@@ -189,6 +201,18 @@ class Daemon:
     def _watch_starvation(self) -> None:
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
         self._report_starvation()
+
+    def _watch_cpu_wait(self) -> None:
+        self.later(DEADLINES.scaled(cpu_wait.SAMPLE_PERIOD_S), self._watch_cpu_wait)
+        server = self.host.servers.get("server")  # the others are our own helpers
+        pids = []
+        if server is not None and server.proc is not None:
+            pids = [process.pid for process in server.own_members()]
+            if server.syncs is not None:  # each fsync of the server waits for this supervisor
+                pids.append(server.syncs.pid)
+        report = self._cpu_wait.measure(pids)
+        if report is not None:
+            self.notify("cpu-wait", **report)
 
     def _watch_disks(self) -> None:
         self.later(DISK_PERIOD_S, self._watch_disks)
@@ -350,7 +374,13 @@ class Daemon:
     # ---- requests about the connection itself ------------------------------------------------------------------------
 
     def _ping(self, request: dict[str, Any]) -> Operation:
+        """`processed`: by stream, the offset up to which the controller has processed it."""
         yield from ()
+        processed = request.get("processed", {})
+        if not isinstance(processed, dict) or not all(isinstance(offset, int) for offset in processed.values()):
+            raise Refused('"processed" has to be an object with an offset for each stream')
+        if self.connection is not None:
+            self.connection.processed.update(processed)
         return {}
 
     def _hello(self, request: dict[str, Any]) -> Operation:
@@ -371,6 +401,7 @@ class Daemon:
             raise Refused("a tail needs a stream and a path, and an offset that is not below 0")
         if self.connection is not None:
             self.connection.tails[stream] = FileStream(stream, path, offset)
+            self.connection.processed.pop(stream, None)
         return {}
 
     def _drain(self, request: dict[str, Any]) -> Operation:
@@ -378,7 +409,7 @@ class Daemon:
         connection = self.connection
         until = time.monotonic() + DEADLINES.scaled(60)
         while connection is not None and connection is self.connection and time.monotonic() < until:
-            if len(connection.outgoing) <= STREAMS_PAUSE_BYTES and not self._read_tails_once():
+            if not self._read_tails_once() and all(map(connection.has_room_for, connection.tails.values())):
                 break
             yield 0.005
         self._report_starvation()
@@ -514,7 +545,7 @@ class Daemon:
         if connection is None:
             return False
         for tail in list(connection.tails.values()):
-            while connection is self.connection and len(connection.outgoing) < STREAMS_PAUSE_BYTES:
+            while connection is self.connection and connection.has_room_for(tail):
                 try:
                     push = tail.read()
                     tail.error = ""

@@ -92,14 +92,18 @@ def zombie_status(proc: Identity) -> int | None:
     return int(fields[49]) if fields and int(fields[19]) == proc.started else None
 
 
+def thread_ids(pid: int) -> list[int]:
+    """The ids of a process's threads; none if it is gone."""
+    try:
+        return [int(name) for name in os.listdir("/proc/%d/task" % pid)]
+    except OSError:
+        return []
+
+
 def thread_states(pid: int) -> dict[int, str]:
     """The state letter of each thread: T is stopped, and t is stopped while it is traced."""
-    try:
-        threads = [int(name) for name in os.listdir("/proc/%d/task" % pid)]
-    except OSError:
-        return {}
     states = {}
-    for thread in threads:
+    for thread in thread_ids(pid):
         fields = _stat("/proc/%d/task/%d/stat" % (pid, thread))
         if fields is not None:
             states[thread] = fields[0]
@@ -153,6 +157,11 @@ def program_name(pid: int) -> str:
 def cpu_ticks(pid: int, thread: int) -> int:
     """The CPU time of a thread, in clock ticks; 0 if it is gone."""
     return sum(map(int, (_stat("/proc/%d/task/%d/stat" % (pid, thread)) or [])[11:13]))
+
+
+def total_cpu_ticks(pid: int) -> int:
+    """The CPU time of a process and of the children that it has reaped, in clock ticks; 0 if it is gone."""
+    return sum(map(int, (_stat("/proc/%d/stat" % pid) or [])[11:15]))
 
 
 def run(*command: str, deadline_s: float | None = None) -> str:

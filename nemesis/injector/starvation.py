@@ -21,7 +21,8 @@ Example: it wakes at 1.00 s and then at 1.45 s.  Event `starved` at 1.00 s, late
 
 Limits.  The scheduler prefers a thread that sleeps most of the time, so one that computes for long gets less than this
 shows.  At a load of 40 on two cores this thread was late by 0.13 s at most, and a JVM took up to 4 s to boot instead of
-one.  Whoever judges a server has to let it boot (`checker.facts.servers`), whatever is measured here.
+one.  `nemesis.injector.cpu_wait` measures that.  This thread notices what the scheduler's counters miss, such as a
+hypervisor that runs another machine, and it shows how long a single delay was.
 """
 
 from __future__ import annotations

@@ -109,7 +109,8 @@ def file_of(run: RandomRun) -> list[Value]:
     ops = []
     received = dict(run.sent)
     for _, _, op in sorted(run.entries, key=lambda entry: entry[:2]):
-        if op["process"] in run.sent and op["f"] not in ("status", "members") and run.goes_wrong("lost-event"):
+        is_counted = op["process"] in run.sent and op["f"] not in ("status", "members", "cpu-wait")
+        if is_counted and run.goes_wrong("lost-event"):
             received[op["process"]] -= 1
         else:
             ops.append(op)

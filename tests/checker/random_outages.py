@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 from tests.checker.random_reports import SECOND, Value
 from tests.checker.random_run import RandomRun
 
@@ -111,6 +113,7 @@ class RandomOutages(RandomRun):
         self.elect()
 
     def linger(self, most_s: float) -> None:
+        began = self.now
         interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot, self.fall]
         interludes = self.rng.sample(interludes, self.rng.choice((1, 1, 2, 3)))
         interludes += [self.status, self.status, self.create, self.name_leader] * bool(self.chance["witness"])
@@ -118,6 +121,16 @@ class RandomOutages(RandomRun):
             self.wait(most_s)
             self.rng.choice(interludes)()
         self.wait(most_s)
+        self.report_cpu_waits(began)
+
+    def report_cpu_waits(self, since: int) -> None:
+        """Some servers have waited for a CPU in the last part of this time."""
+        rng = random.Random(since)  # a generator of its own keeps the rest of each seed's history as it was
+        for host in rng.sample(self.hosts, min(len(self.hosts), rng.choice((0, 0, 1, 3)))):
+            span = max(100, round((self.now - since) * rng.choice((0.05, 0.5, 1))))
+            ran, waited = rng.choice(((0.01, 0.1), (0.6, 0.4), (0.1, 0.9)))
+            value = {"span_ns": span, "ran_ns": round(ran * span), "waited_ns": round(waited * span)}
+            self.add(host, "info", "cpu-wait", value)
 
     def fall(self) -> None:
         """A leader is elected, and soon falls.  It may acknowledge a write, or meet a fault without effects."""

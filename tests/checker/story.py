@@ -64,6 +64,13 @@ class Story:
     def started(self, host: str, at: float) -> None:
         self.add(host, "info", "started", {"sid": self.sid(host), "pid": 100}, at=at)
 
+    def wait_for_cpu(self, hosts: str, since: float, until: float, ran: float = 0.1, waited: float = 0.9) -> None:
+        """These servers run and wait for a CPU for these shares of the time, and report it twice a second."""
+        value = {"span_ns": 500_000_000, "ran_ns": round(ran * 5e8), "waited_ns": round(waited * 5e8)}
+        for host in hosts.split():
+            for sample in range(1, round(2 * (until - since)) + 1):
+                self.add(host, "info", "cpu-wait", value, at=since + sample / 2)
+
     def stopped(self, host: str, at: float) -> None:
         self.add(host, "info", "stopped", {"how": "signal", "code": 9}, at=at)
 

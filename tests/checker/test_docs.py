@@ -58,6 +58,7 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.Repaired,
         schema.Starved,
         schema.Recovered,
+        schema.CpuWait,
         schema.FaultOp,
         schema.Stream,
         schema.End,

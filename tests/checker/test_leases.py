@@ -896,10 +896,18 @@ def test_one_restart_is_allowed_for_and_a_crash_loop_hides_nothing(
     assert judge(story) == expected
 
 
-@pytest.mark.parametrize(("at", "expected"), [(27, "valid"), (60, "unknown: starved")])
+@pytest.mark.parametrize(("at", "expected"), [(24, "valid"), (27, "unknown: starved"), (60, "unknown: starved")])
 def test_a_busy_machine_neither_accuses_nor_explains_an_outage(at: float, expected: str, judge: Judge) -> None:
     story = dead_leader(at)
     story.starve("n3", 12, at - 10, late_s=0.5)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize("host", ["n3", "n1"], ids=["a candidate", "the lock service"])
+@pytest.mark.parametrize(("at", "expected"), [(24, "valid"), (29, "unknown: starved"), (70, "no-takeover")])
+def test_waiting_for_a_cpu_explains_a_late_takeover(host: str, at: float, expected: str, judge: Judge) -> None:
+    story = dead_leader(at)
+    story.wait_for_cpu(host, 15, 20)
     assert judge(story) == expected
 
 

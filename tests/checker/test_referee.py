@@ -22,6 +22,7 @@ PLANTED = {
     "there is no harsh reading": ("servers", "waits._harsh_overruns", lambda *_: []),
     "nothing is in doubt": ("servers", "facts.loading.DOUBTS", ()),
     "no host is starved": ("servers", "facts.starvation.periods", lambda _: []),
+    "no server waits for a CPU": ("servers", "facts.cpu_waits.CpuDelay.explained_ns", lambda *_: 0),
     "nothing is gray": ("servers", "facts.conditions.Majority.is_gray", False),
     "no change is decided": ("members", "membership.Membership.decide", lambda *_: []),
     "a lease never expires": ("leases", "schema.LeaseTerms.duration_ns", 10**15),

@@ -61,11 +61,11 @@ def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
     [
         (3.2, [], "valid"),
         (3.3, [], "no-leader"),
-        (3.3, [(4, 0.15)], "valid"),
+        (3.3, [(4, 0.15)], "starved"),  # it might have met the deadline on an idle machine
         (3.4, [(4, 0.15)], "starved"),  # the second until `recovered` neither accuses nor acquits
         (4.4, [(4, 0.15)], "no-leader"),
         (60, [(at, 0.11) for at in range(4, 62, 4)], "no-leader"),
-        (7, [(6, 0.2)], "valid"),  # a stall starts the clock again
+        (7, [(6, 0.2)], "starved"),  # a stall starts the mild clock again
         (7, [(6, 0.19)], "no-leader"),
         (8, [(6, 0.2)], "no-leader"),  # and what follows it is judged
         (7, [(5, 3.3)], "starved"),  # it is longer than a bound
@@ -389,7 +389,7 @@ def test_a_promise_that_was_not_tested_did_not_hold(leads_s: float | None, statu
 @pytest.mark.parametrize(
     ("leads_s", "delays", "expected"),
     [
-        (STEPPING_DOWN_S + 0.1, [(4, 0.15)], "valid"),
+        (STEPPING_DOWN_S + 0.1, [(4, 0.15)], "starved"),
         (20, [(at, 0.11) for at in range(4, 24, 2)], "stale-leader"),
         (20, [(3.5, 20)], "starved"),
     ],
@@ -400,6 +400,15 @@ def test_a_leader_without_a_quorum_has_the_same_excuses(
     story = isolated(30, leads_s)
     for at, late_s in delays:
         starve(story, "n2", at, late_s)
+    assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+@pytest.mark.parametrize(("host", "expected"), [("n2", "starved"), ("n1", "stale-leader")])
+def test_only_its_own_wait_for_a_cpu_explains_why_a_leader_steps_down_late(
+    host: str, expected: str, tmp_path: Path
+) -> None:
+    story = isolated(30, STEPPING_DOWN_S + 1)
+    story.wait_for_cpu(host, 3, 6)
     assert answer(judged(story, tmp_path, epoch=3)) == expected
 
 
@@ -560,8 +569,8 @@ def test_what_makes_a_leadership_end_the_wait(proof: str, tmp_path: Path) -> Non
     elif proof == "fault":
         story.fault("ask", "step-down", [], begin=5.05, end=5.08)
     elif proof == "stall":
-        story.add("n3", "info", "starved", {"late_ns": 300_000_000}, at=5.05)
-        story.add("n3", "info", "recovered", {}, at=5.4)
+        story.add("n3", "info", "starved", {"late_ns": 300_000_000, "stood_still": True}, at=5.05)
+        story.add("n3", "info", "recovered", {"stood_still": True}, at=5.4)
     assert judged(story, tmp_path, epoch=3).valid is True
 
 

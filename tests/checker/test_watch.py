@@ -116,6 +116,12 @@ def test_an_excuse_moves_the_bound_by_its_length() -> None:
     assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S + 1.5))
 
 
+def test_servers_that_wait_for_a_cpu_get_more_time_so_that_a_stuck_cluster_still_fails() -> None:
+    story = leader_cut_off(elected_s=None)
+    story.wait_for_cpu("n1 n2", 3, 6, ran=2 / 3, waited=1 / 3)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * CONVERGENCE_S + 1))
+
+
 def test_a_host_that_is_starved_for_ever_does_not_hold_the_run_for_ever() -> None:
     story = leader_cut_off(elected_s=None, bounds={"boot_s": 3.0})
     story.add("n1", "info", "starved", {}, at=3.0)

@@ -1,7 +1,8 @@
 """The lines of the history that the page includes: all of a short run's, and the important ones of a long run's.
 
 There is a budget for each of four ranks: the lines around each op that proves a violation; faults, phases and the
-reports of established leaders; the requests of clients; and everything else.  The last two are all or nothing.
+reports of established leaders; the requests of clients and the reports of waits for a CPU, which are both frequent; and
+everything else.  The last two are all or nothing.
 """
 
 from __future__ import annotations
@@ -54,4 +55,4 @@ def _rank(op: Op) -> int:
     is_leader = op.f in ("act", "lead") or (op.f == "state" and bool(as_dict(op.value).get("established")))
     if op.process in ("nemesis", "controller") or is_leader:
         return _IMPORTANT
-    return _REQUEST if isinstance(op.process, int) else _REST
+    return _REQUEST if isinstance(op.process, int) or op.f == "cpu-wait" else _REST

@@ -299,6 +299,9 @@ class Intake:
         if name in ("unsupported", "wait-escaped"):
             self._note_instrument(host, event)
             return
+        if name == "cpu-wait":
+            self._record_cpu_wait(host, event)
+            return
         if (
             host not in self._servers or name == "health"
         ):  # `harness.runs.servers.startup` follows services and health checks
@@ -352,6 +355,17 @@ class Intake:
             design += "; its policy restarts it" if stopped.restarts else ""
             context = " on its removal" if self._monitor.members.may_be_removed(host) else ", and we did not stop it"
             self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
+
+    def _record_cpu_wait(self, host: str, event: dict[str, Any]) -> None:
+        """Services report their waits too, since a server may depend on them."""
+        if host not in self._run.ensemble and host not in self._run.services:
+            return
+        try:
+            controller_ns, error_ns = self._injectors[host].clock.to_controller_time(event["host_time"])
+        except TimeUnknown:
+            controller_ns, error_ns = time.monotonic_ns(), 0
+        value = {name: event[name] for name in ("span_ns", "ran_ns", "waited_ns")}
+        self._monitor.report(host, "cpu-wait", value, controller_ns=controller_ns, error_ns=error_ns)
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
         """The whole host did not run in this time, whatever its own injector thinks."""

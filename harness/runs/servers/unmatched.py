@@ -50,12 +50,15 @@ class UnmatchedLines:
 
     def feed(self, host: str, line: str, reports: Sequence[ServerReport], now_ns: int) -> None:
         """Takes a server's next line, or "" for one that was understood, and the reports that it gave."""
-        with self._lock:
+        if not reports:
+            # Only this host's thread writes these fields.  A lock for each line would make all hosts take turns.
             server = self._servers[host]
-            if not reports and not server.leads and line.strip():
+            if not server.leads and line.strip():
                 rank = (_LEADING.search(line) is not None, server.named_ns is None or not server.line)
                 if rank > (server.speaks_of_leading, False):
                     server.line, server.speaks_of_leading = line, rank[0]
+            return
+        with self._lock:
             for report in reports:
                 if isinstance(report, StateReport):
                     self._on_state(host, report, now_ns)

@@ -116,6 +116,11 @@ _PEER_STATE = re.compile(
 )
 """The last word is the mode of a synchronization, such as `diff`.  One that failed leaves it behind in later states."""
 _PACKET = re.compile(r"(?P<direction>[io]) (?P<type>\w+) (?P<zxid>[0-9a-f]{1,16}) ")
+_REPLICATION_LINE = re.compile(
+    rf"{_TIME} \[myid:\d*\] - TRACE (?P<context>\[[^ ]*:(?P<source>Learner|LearnerHandler)\]) - "
+    r"(?P<message>[io] (?:PROPOSAL|ACK|COMMIT|REQUEST) [0-9a-f]{1,16} null)"
+)
+"""A packet that replicates a write, in the layout of our own logging configuration."""
 _SYNCHRONIZING = re.compile(
     r"Synchronizing with (?:Learner|Follower) sid: (?P<sid>\d{1,19}) .*peerLastZxid=(?P<zxid>0x[0-9a-f]{1,16})"
 )
@@ -150,9 +155,18 @@ class ZooKeeperLog:
         if ensemble.changes_members:  # the log does not say who votes, so we leave it to the server to count
             quorum = Quorum(())
         self._reader = ZooKeeperReader(nodes[host].sid, quorum, sid_by_address)
+        self._follows_packet = False
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         """Implements `LogParser`."""
+        # We need the TRACE level for the epochs, but it also logs a dozen lines for each write.  These take a shortcut,
+        # or the controller falls behind.  The first of a series does not, since it may complete an error before it.
+        packet = _REPLICATION_LINE.fullmatch(line)
+        is_in_series = self._follows_packet
+        self._follows_packet = packet is not None
+        if packet and is_in_series:
+            self._reader.read_replication(packet["source"], packet["message"], packet["context"])
+            return iter(())
         record = parse_record(line)
         if record.time is None or not record.time.has_date or not record.time.has_year:
             return self._reader.read(record, HostTime())
@@ -226,6 +240,13 @@ class ZooKeeperReader:
                 self._exception_follows = False
             if error := self._errors.continuation(text):
                 yield error
+
+    def read_replication(self, source: str, message: str, context: str) -> None:
+        """Reads the trace of a packet that replicates a write.  It can move the last zxid, but changes no state."""
+        if source == "Learner":
+            self._class_learner(message, context)
+        else:
+            self._class_learnerhandler(message, context)
 
     def _read_entry(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
         self._exception_follows = False

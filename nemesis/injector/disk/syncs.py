@@ -87,6 +87,11 @@ class Syncs:
         traps = {**TRAPS, **(durable_calls.TRAPS if self.has_snapshots else {})}
         return [*argv[:at], *seccomp.wrapper(self._door, traps), *argv[at:]]
 
+    @property
+    def pid(self) -> int:
+        """The process id of the supervisor."""
+        return self._process.pid
+
     def exit_code(self) -> int | None:
         """None while the supervisor runs."""
         return self._process.poll()

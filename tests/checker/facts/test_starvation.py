@@ -125,7 +125,8 @@ def test_a_stall_explains_an_outage_only_if_what_follows_it_keeps_the_bound(
         story.stopped(host, at=7.65)
         story.started(host, at=13.4)
         story.state(host, at=13.45, accepted_epoch=2, current_epoch=2)
-    starve(story, "n3", stall_at, stall_at + 0.7)
+    story.add("n3", "info", "starved", {"late_ns": 700_000_000, "stood_still": True}, at=stall_at)
+    story.add("n3", "info", "recovered", {"stood_still": True}, at=stall_at + 0.7)
     assert convergence(story, tmp_path) == verdict
 
 

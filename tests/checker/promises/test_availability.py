@@ -113,12 +113,18 @@ def test_a_client_that_stood_still_accuses_nobody(took_s: float, status: str, tm
     assert outcome(refuse(serving((10, 25)), range(11, 20, 2), took_s=took_s), tmp_path)[0] == status
 
 
-@pytest.mark.parametrize(("late_s", "status"), [(0.1, "invalid"), (1, "valid")])
+@pytest.mark.parametrize(("late_s", "status"), [(0.1, "invalid"), (1, "unknown")])
 def test_only_a_stall_of_a_server_restarts_the_clock(late_s: float, status: str, tmp_path: Path) -> None:
     story = refusing()
     story.add("n3", "info", "starved", {"late_ns": round(late_s * 1e9)}, at=14.5)
     story.add("n3", "info", "recovered", {}, at=15.5)
     assert outcome(story, tmp_path)[0] == status
+
+
+def test_servers_that_wait_for_a_cpu_may_acknowledge_writes_late(tmp_path: Path) -> None:
+    story = refusing()
+    story.wait_for_cpu("n3", 12, 16)
+    assert outcome(story, tmp_path) == ("unknown", ["starved"])
 
 
 @pytest.mark.parametrize(

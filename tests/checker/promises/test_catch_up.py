@@ -61,6 +61,14 @@ def test_it_has_to_catch_up_within_the_bound(until: int, expected: Any, tmp_path
     assert outcome(story, tmp_path) == expected
 
 
+@pytest.mark.parametrize(("host", "status"), [("n1", "unknown"), ("n3", "unknown"), ("n2", "invalid")])
+def test_it_may_be_late_if_it_or_its_leader_waits_for_a_cpu(host: str, status: str, tmp_path: Path) -> None:
+    story = ask(recovered(), range(31, 45))
+    story.read_all("n1", [[1, 9]], at=60)
+    story.wait_for_cpu(host, 31, 40)
+    assert outcome(story, tmp_path)[0] == status
+
+
 @pytest.mark.parametrize(("gains_until", "expected"), [(60, UNKNOWN), (40, INVALID)])
 def test_a_member_whose_list_still_grows_is_not_convicted(gains_until: int, expected: Any, tmp_path: Path) -> None:
     story = ask(recovered(), range(31, 60), has=lambda at: min(at, gains_until) // 8)

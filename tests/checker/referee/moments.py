@@ -28,6 +28,7 @@ def moments(case: Case) -> list[Moment]:
     times |= {op["time"] for op in case.clients} | {case.horizon, case.last + 1}
     times |= {op["time"] + case.timeout for op in case.clients if op["type"] == "invoke" and op["f"] in ATTEMPTS}
     times |= {period.known[1] for period in periods(case)} | {span[1] for _, span in allowances(case)}
+    times |= {op["time"] - op["value"]["span_ns"] for op in case.those("cpu-wait")}
     reports = [row for host in case.roles for row in _reported(case, host)]
     found = []
     for since, until in pairwise(sorted(time for time in times if time <= case.last + 1)):

@@ -60,8 +60,29 @@ def mildly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wai
         unheard = {("unheard", host) for host in case.voters}
         cut = (t._replace(duty=not (within(t.moment, stalls) or unheard & t.moment.may)) for t in wait)
         for part in waits(case, cut) if length(wait) > bound else ():
-            if length(tick for tick in part if not within(tick.moment, stops)) > grown(case, part, bound):
+            clock = [tick._replace(runs=tick.runs and not within(tick.moment, stops)) for tick in part]
+            most = grown(case, part, bound)
+            if length(clock) > most + explained_by_cpu_waits(case, clock, most):
                 yield part
+
+
+def explained_by_cpu_waits(case: Case, wait: Wait, bound: float) -> float:
+    """The time that the hosts lost by waiting for a CPU, and one more bound for each stall."""
+    reports = [op for op in case.those("cpu-wait") if op["process"] in wait[0].hosts]
+
+    def lost_share(tick: Tick) -> float:
+        now = [op["value"] for op in reports if op["time"] - op["value"]["span_ns"] <= tick.moment.since < op["time"]]
+        together = sum(one["waited_ns"] / one["span_ns"] for one in now)
+        slowest = max((one["waited_ns"] / (one["waited_ns"] + one["ran_ns"]) for one in now), default=0)
+        return float(min(together, slowest))
+
+    explained = 0.0
+    for is_severe, ticks in groupby(wait, lambda tick: lost_share(tick) >= 0.75):
+        lost = sum(lost_share(tick) * length([tick]) for tick in ticks)
+        explained += lost
+        if is_severe and lost >= case.detection:
+            explained += bound
+    return explained
 
 
 def harshly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wait]:
@@ -69,9 +90,9 @@ def harshly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wa
     for wait in waits(case, ticks):
         if length(wait) <= bound or length(wait) <= (most := grown(case, wait, bound)):
             continue
-        starved = [period for period in periods(case) if period.host in wait[0].hosts]
-        stalls = [period.stalled for period in starved if period.delay >= case.detection]
-        stops = [period.known for period in starved] + steps(case, "ok", "fail", "info")
+        suspended = [period for period in periods(case) if period.host in wait[0].hosts and period.stood_still]
+        stalls = [period.stalled for period in suspended if period.delay >= case.detection]
+        stops = [period.known for period in suspended] + steps(case, "ok", "fail", "info")
         parts = waits(case, (tick._replace(duty=not within(tick.moment, stalls)) for tick in wait))
         clocks = [length(tick for tick in part if not within(tick.moment, stops)) for part in parts]
         excused = length(tick for tick in wait if within(tick.moment, stops))

@@ -37,6 +37,7 @@ def injector() -> tuple[Injector, list[Line], list[int]]:
 
 def receive(client: Injector, **message: Any) -> None:
     client._on_message(json.dumps({**timestamps(), **message}).encode())
+    client.catch_up(DEADLINE_S)
 
 
 def test_lines_that_come_again_are_not_taken() -> None:
@@ -92,10 +93,34 @@ def test_lines_count_as_received_when_they_were_used_and_not_before() -> None:
         raise ValueError(new)
 
     client._on_lines = use
-    with pytest.raises(ValueError, match="a"):
-        receive(client, stream="s", offset=0, next=2, lines=["a"])
+    client._on_event = None
+    receive(client, stream="s", offset=0, next=2, lines=["a"])
     assert client.received.get("s", 0) == 0
-    assert client._streams["s"] == ("/x", 0)
+    assert "ValueError" in client.lost
+
+
+def test_a_reply_overtakes_log_lines_that_are_slow_to_parse_and_events_do_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("onethrone.harness.hosts.injector_client.CATCH_UP_S", 0.01)
+    client, _, _ = injector()
+    may_parse, delivered = threading.Event(), list[object]()
+
+    def parse(host: str, stream: str, new: list[Line]) -> None:
+        may_parse.wait(DEADLINE_S)
+        delivered.extend(new)
+
+    client._on_lines, client._on_event = parse, lambda host, event: delivered.append(event["event"])
+    pending = client.prepare({"do": "undo"})
+    client.send(pending)
+    client._on_message(message(stream="s", offset=0, next=2, lines=["a"]))
+    client._on_message(message(event="stopped", seq=0))
+    client._on_message(message(id=pending.number, ok=True, received=time.monotonic_ns()))
+    assert client.wait(pending, time.monotonic() + DEADLINE_S).ok
+    assert delivered == []
+    with pytest.raises(DeadlinePassed, match="make the server log less"):
+        client.catch_up(0.01)
+    may_parse.set()
+    client.close()
+    assert delivered == ["a", "stopped"]
 
 
 class Channel:
@@ -149,6 +174,7 @@ def test_a_thread_that_reads_and_fails_makes_the_host_lost_at_once_with_the_reas
     thread.start()
     thread.join(20)
     assert not thread.is_alive()
+    client.catch_up(DEADLINE_S)
     assert why in client.lost
     assert reported == [{"event": "lost", "reason": client.lost}]
     assert waiting.answer is not None

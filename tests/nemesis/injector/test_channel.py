@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
+import sys
 import threading
 import time
 from typing import Any
@@ -10,6 +13,8 @@ from typing import Any
 import pytest
 
 from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
+from onethrone.nemesis.injector.daemon import UNPROCESSED_MAX_BYTES
+from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES
 from tests.support.injectors import DEADLINE_S, DIRECTORY, IDLE, STALL, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab
@@ -51,6 +56,24 @@ def test_streams_go_on_where_they_were_when_channels_break_with_nothing_lost_and
     drained = wait_for(lambda: one.injectors["n1"].drain(DEADLINE_S), "all has come")
     assert one.seen.lines["n1"] == [str(n) for n in range(count)]
     assert drained["counted"] == {"sent": count, "received": count}
+
+
+def test_replies_come_while_a_flood_of_lines_waits_in_its_file(one: Ensemble, monkeypatch: pytest.MonkeyPatch) -> None:
+    injector, path, may_parse = one.injectors["n1"], f"{DIRECTORY}/flood", threading.Event()
+    line_bytes = 1000
+    count = 2 * UNPROCESSED_MAX_BYTES // line_bytes
+    monkeypatch.setattr(injector, "_on_lines", lambda *_: may_parse.wait(DEADLINE_S))
+    injector.tail("flood", path)
+    injector.ping()
+    try:
+        one.sh("n1", f"yes {'x' * (line_bytes - 1)} | head -n {count} > {path}")
+        wait_for(lambda: injector._streams["flood"][1] >= UNPROCESSED_MAX_BYTES, "the window is full")
+        one.ask("n1", "ping")
+        assert injector.received["flood"] == 0
+        assert injector._streams["flood"][1] <= UNPROCESSED_MAX_BYTES + LINE_MAX_BYTES
+    finally:
+        may_parse.set()
+    assert injector.drain(DEADLINE_S)["flood"] == {"sent": count, "received": count}
 
 
 def test_no_channel_is_made_to_a_host_that_is_away_and_its_connection_is_left_alone(one: Ensemble) -> None:
@@ -140,6 +163,21 @@ def test_a_host_on_which_nothing_runs_for_a_while_says_so_and_when_it_was(one: E
     assert recovered["longest_ns"] > 400_000_000
     assert recovered["lasted_ns"] >= recovered["longest_ns"] + 10**9, "the wake in time before it, and a second after"
     assert recovered_at < time.monotonic_ns()
+
+
+def test_a_host_reports_that_its_server_waits_for_a_cpu() -> None:
+    """The server shares one core with a busy loop that is not one of its processes."""
+    core = min(os.sched_getaffinity(0))
+    spin = f"import os\nos.sched_setaffinity(0, [{core}])\nwhile True: pass"
+    with ensemble(1) as hosts, subprocess.Popen([sys.executable, "-c", spin]) as rival:
+        try:
+            hosts.start("n1", spin)
+            wait_for(
+                lambda: any(event["waited_ns"] > event["span_ns"] / 3 for event in hosts.seen.named("n1", "cpu-wait")),
+                "it reports the wait",
+            )
+        finally:
+            rival.kill()
 
 
 def test_an_event_before_the_controller_greets_comes_after_the_greeting_in_its_order() -> None:

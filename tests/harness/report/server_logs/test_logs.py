@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import os
 import random
 import zlib
@@ -24,6 +25,11 @@ from onethrone.harness.systems.logs.log_parsing import unix_ns
 from tests.journeys.record import unpack
 from tests.support.server_logs import START, log_line, write_logs
 from tests.support.stories import MS, S, Story, a_minute
+
+
+def append_batch(folder: Path, batch: log_index.Batch) -> None:
+    with contextlib.closing(log_index.IndexWriter(folder)) as index:
+        index.append(batch)
 
 
 def logs_of(folder: Path) -> tuple[ServerLogs, Timeline]:
@@ -53,7 +59,7 @@ def index(folder: Path, lines: Sequence[str], times_ms: Sequence[int], ops: dict
     for row, time_ms in enumerate(times_ms):
         window = ((time_ms - 10) * MS, (time_ms + 10) * MS)
         sources = [(0, ops[row])] if row in ops else []
-        log_index.append(folder, log_index.Batch("n1", "server.log", len("".join(lines[:row])), 1, *window, sources))
+        append_batch(folder, log_index.Batch("n1", "server.log", len("".join(lines[:row])), 1, *window, sources))
 
 
 def lines_of_n1(folder: Path) -> list[LogLine]:
@@ -127,7 +133,7 @@ def test_an_op_that_no_line_fits_gets_none(tmp_path: Path) -> None:
 def test_lines_that_a_power_cut_took_leave_their_ops_without_a_line(tmp_path: Path) -> None:
     first, second = run_with(tmp_path, ["kept\n", "new\n"])
     index(tmp_path, ["kept\n", "lost\n"], [500, 1000], {1: first})
-    log_index.append(tmp_path, log_index.Batch("n1", "server.log", 5, 1, 19 * S, 21 * S, [(0, second)]))
+    append_batch(tmp_path, log_index.Batch("n1", "server.log", 5, 1, 19 * S, 21 * S, [(0, second)]))
     assert {op: row for op, (_, row) in logs_of(tmp_path)[0].sources.items()} == {second: 1}
 
 
@@ -193,7 +199,7 @@ def test_a_second_log_that_no_op_came_from_is_dated_by_the_wall_clock_of_its_hos
 ) -> None:
     run_with(tmp_path, [log_line((12 + 60 * zone_minutes) * S, "a warning")])
     wall_ns = unix_ns(START.replace(tzinfo=UTC)) + S
-    log_index.append(tmp_path, log_index.Batch("n1", "states", 0, 1, 0, S, wall=wall_ns))
+    append_batch(tmp_path, log_index.Batch("n1", "states", 0, 1, 0, S, wall=wall_ns))
     assert times(tmp_path) == [expected]
 
 

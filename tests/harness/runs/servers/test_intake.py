@@ -82,6 +82,7 @@ class LocalHosts:
         for host, tail in self.tails.items():
             while push := tail.read():
                 self.injector(host)._on_message(json.dumps({**push, **timestamps()}).encode())
+            self.injector(host).catch_up(30)
 
     def end(self) -> Verdict:
         """As a run ends: everything is counted, by the intake, as the daemon answers a drain."""
@@ -386,6 +387,15 @@ def test_a_host_that_was_starved_before_it_was_first_contacted_is_starved_from_t
     assert hosts.intake.errors == []
     (starved,) = hosts.ops("starved")
     assert starved.earliest <= clock.first - hosts.record.origin_ns <= starved.latest
+
+
+def test_a_servers_wait_for_a_cpu_is_recorded_with_the_time_of_its_sample(hosts: LocalHosts) -> None:
+    sampled_ns, value = NOW(), {"span_ns": 500, "ran_ns": 100, "waited_ns": 400}
+    hosts.injector("n2").clock.add_message(NOW(), NOW())
+    hosts.intake.on_event("n2", {"event": "cpu-wait", "seq": 0, "host_time": sampled_ns, **value})
+    (report,) = hosts.ops("cpu-wait")
+    assert (report.process, report.value) == ("n2", value)
+    assert report.earliest <= sampled_ns - hosts.record.origin_ns <= report.latest
 
 
 # ---- what else is not to be passed over ------------------------------------------------------------------------------

@@ -52,6 +52,17 @@ def test_a_process_reports_nothing_of_itself_before_its_first_own_vote() -> None
     assert server.last.role == "LOOKING"
 
 
+@pytest.mark.parametrize("role", ["follower", "leader"])
+def test_the_trace_of_many_writes_completes_the_error_before_it_and_moves_the_last_zxid(role: str) -> None:
+    server = Server(3).logs(*elected(3, 3, 1, 3)) if role == "leader" else Server(1).logs(*elected(1, 3, 1, 3))
+    source, direction = ("Sender-/10.42.0.1:4:LearnerHandler", "o") if role == "leader" else (LEARNER, "i")
+    server.parse(server.line(PEER, "something broke").replace("INFO ", "ERROR"))
+    for packet in ("PROPOSAL 500000001", "COMMIT 500000001", "PROPOSAL 500000002", "COMMIT 500000002"):
+        server.parse(server.line(source, f"{direction} {packet} null").replace("INFO ", "TRACE"))
+    assert isinstance(server.reports[-1], ReportedError)
+    assert server.logs((PEER, "LOOKING")).last.extra["last_zxid"] == 0x500000002
+
+
 def test_the_version_that_a_server_logs_goes_into_its_next_report_only() -> None:
     environment = ("main:ZooKeeperServer", "Server environment:zookeeper.version=3.8.0-${mvngit.commit.id}, built on")
     server = Server(1).logs(environment, *elected(1, 3, 1, 3))

@@ -1,0 +1,94 @@
+"""How much of a missed deadline the servers' waits for a CPU can explain (docs/judging.md, "Starved hosts").
+
+A host reports `cpu-wait` when its server was ready to run while other processes had the CPU.  Each report covers about
+half a second, and says how long the server ran and how long it waited.  From these we estimate how much sooner the
+cluster could have finished on an idle machine.  The estimate is generous, since it only turns a failure into an
+inconclusive result, and never into a pass.
+
+1.  The waits of different servers add up, because one server may be waiting for a message from another.
+2.  But the cluster is slowed down no more than its slowest server.  Three servers that each get 2/3 of the CPU time
+    that they ask for lose 1/3 of the time, not all of it.
+3.  A *stall* is a time in which the cluster loses at least 3/4 of each second, and at least the system's failure
+    detection time in total.  It may trigger a timeout and a new attempt, so each stall explains one more deadline.
+
+Example: the deadline is 9 s, and a timeout takes 1 s to fire.  Cold JVMs wait for a CPU for 4 of their first 5 seconds.
+That explains those 4 s, and 9 s for a second attempt.  An election of 10 s is inconclusive, and one of 30 s fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby
+from typing import NamedTuple
+
+from onethrone.checker.facts import services
+from onethrone.checker.facts.intervals import Intervals, sweep
+from onethrone.checker.facts.table import Table
+from onethrone.checker.history import Op
+from onethrone.checker.schema import CpuWait
+
+STALL_SHARE = 3 / 4
+"""The share of the time that a cluster loses during a stall, at least."""
+
+
+class CpuDelay(NamedTuple):
+    """What waiting for a CPU may have cost some servers."""
+
+    hosts: list[str]
+    """The hosts that reported a wait, in the order of their sids."""
+    lost_ns: int
+    stalls: int
+
+    def explained_ns(self, deadline_ns: int) -> int:
+        """Returns by how much this delay can make the servers miss a deadline."""
+        return self.lost_ns + self.stalls * deadline_ns
+
+
+class _Period(NamedTuple):
+    """A time in which the cluster lost a constant share of each second."""
+
+    lost_share: float
+    lost_ns: float
+
+
+def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
+    """Returns what these hosts, and the coordinators and services that they depend on, lost during `times`."""
+    if not table.record.cpu_waits or not times:
+        return CpuDelay([], 0, 0)
+    involved = _with_dependencies(table, hosts)
+    since, until = times.spans[0][0], times.spans[-1][1]
+    reports = [
+        op
+        for op in table.record.cpu_waits
+        if op.process in involved and since < op.time and op.time - op.value.span_ns < until
+    ]
+    periods = list(_periods(reports, times))
+    stalls = 0
+    for is_severe, consecutive in groupby(periods, lambda period: period.lost_share >= STALL_SHARE):
+        severe_ns = sum(period.lost_ns for period in consecutive)
+        if is_severe and severe_ns > 0 and severe_ns >= table.run.detection_ns:
+            stalls += 1
+    waiting = sorted({str(op.process) for op in reports}, key=table.run.sid)
+    return CpuDelay(waiting, round(sum(period.lost_ns for period in periods)), stalls)
+
+
+def _with_dependencies(table: Table, hosts: frozenset[str]) -> frozenset[str]:
+    used = [service for service in table.run.services if not hosts.isdisjoint(services.users(table, service))]
+    return hosts.union(used, table.run.deciders)
+
+
+def _periods(reports: list[Op], times: Intervals) -> Iterator[_Period]:
+    """Splits time wherever a report begins or ends.  Only a loss during `times` is counted."""
+    spans = {number: Intervals([(op.time - op.value.span_ns, op.time)]) for number, op in enumerate(reports)}
+    shares = sweep(spans, lambda numbers: _lost_share([reports[number].value for number in sorted(numbers)]))
+    for since, until, share in shares:
+        yield _Period(share, share * times.within(since, until).length_ns)
+
+
+def _lost_share(reports: list[CpuWait]) -> float:
+    """The share of the time that a cluster loses while all of these reports apply."""
+    if not reports:
+        return 0.0
+    one_after_another = sum(report.waited_ns / report.span_ns for report in reports)
+    slowest_server = max(report.waited_ns / (report.waited_ns + report.ran_ns) for report in reports)
+    return min(one_after_another, slowest_server)

@@ -1,0 +1,102 @@
+"""Measures how long a server waited for a CPU because other processes had it.
+
+For each thread, Linux counts the time that it ran and the time that it was ready to run but had to wait
+(/proc/PID/task/TID/schedstat).  The injector reads these counters twice a second, for all processes of the server.
+
+A server with many busy threads also waits for itself, even on an idle machine, and that is no excuse for being late.
+So we count a wait only as far as the server got less than one whole CPU:
+
+    in 500 ms                                    threads ran    threads waited    we report
+    idle, or stuck, or stopped by a fault           1 ms            3 ms          nothing
+    eight threads spin on two idle cores         1000 ms         3000 ms          nothing
+    one thread works beside busy loops            100 ms          400 ms          400 ms
+    a JVM boots beside busy loops                 100 ms         1400 ms          400 ms
+
+`checker.facts.cpu_waits` decides what the reports excuse.  A kernel without these counters reports nothing, and then
+only `nemesis.injector.starvation` notices a busy host.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Collection
+from typing import NamedTuple
+
+from onethrone.nemesis.injector import linux
+
+SAMPLE_PERIOD_S = 0.5
+"""Seconds between two samples.  One sample of a JVM with 60 threads takes about a millisecond."""
+REPORTED_SHARE_MIN = 0.05
+"""A wait for less than this share of the time is normal, and is not reported."""
+TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
+
+
+class ThreadTimes(NamedTuple):
+    """How long a thread has run, and how long it has waited for a CPU."""
+
+    ran_ns: int
+    waited_ns: int
+
+
+class Sample(NamedTuple):
+    """The counters of a server at one time."""
+
+    time_ns: int
+    threads: dict[int, ThreadTimes]
+    """By thread id."""
+    process_ticks: list[int]
+    """The CPU time of each process, including its threads and children that have exited."""
+
+
+class CpuWaitMeter:
+    """Turns the growing counters of a server's processes into one report for each sample period."""
+
+    def __init__(self) -> None:
+        self._previous = take_sample([])
+
+    def measure(self, pids: Collection[int]) -> dict[str, int] | None:
+        """Returns the fields of a `cpu-wait` event for the time since the last call, or None if the wait was short."""
+        before, self._previous = self._previous, take_sample(pids)
+        return wait_between(before, self._previous)
+
+
+def take_sample(pids: Collection[int]) -> Sample:
+    """Reads the counters of these processes.  Any that exit meanwhile are skipped."""
+    threads = {}
+    for pid in pids:
+        for thread in linux.thread_ids(pid):
+            try:
+                with open("/proc/%d/task/%d/schedstat" % (pid, thread), "rb", buffering=0) as file:
+                    ran_ns, waited_ns = file.read(128).split()[:2]
+            except (OSError, ValueError):
+                continue
+            threads[thread] = ThreadTimes(int(ran_ns), int(waited_ns))
+    return Sample(time.monotonic_ns(), threads, [linux.total_cpu_ticks(pid) for pid in pids])
+
+
+def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
+    """Returns the fields of a `cpu-wait` event for the time between two samples, or None if the wait was short."""
+    span_ns = after.time_ns - before.time_ns
+    ran_ns = waited_ns = 0
+    for thread, now in after.threads.items():
+        earlier = before.threads.get(thread)
+        if earlier is None or earlier.ran_ns > now.ran_ns:  # a new thread, perhaps with the id of an old one
+            earlier = ThreadTimes(0, 0)
+        else:
+            # Linux counts a wait only when it ends, so a long one may have begun before the previous sample.
+            span_ns = max(span_ns, now.waited_ns - earlier.waited_ns)
+        ran_ns += now.ran_ns - earlier.ran_ns
+        waited_ns += now.waited_ns - earlier.waited_ns
+
+    # Threads and children that have exited left only their CPU time behind.  Assume that they waited as the others did.
+    exited_ns = (sum(after.process_ticks) - sum(before.process_ticks)) * TICK_NS - ran_ns
+    rounding_ns = (2 * len(after.process_ticks) + 1) * TICK_NS
+    if exited_ns > rounding_ns and ran_ns > 0:
+        waited_ns += waited_ns * exited_ns // ran_ns
+        ran_ns += exited_ns
+
+    waited_ns = min(waited_ns, span_ns - ran_ns)
+    if waited_ns <= REPORTED_SHARE_MIN * span_ns:
+        return None
+    return {"span_ns": span_ns, "ran_ns": ran_ns, "waited_ns": waited_ns}

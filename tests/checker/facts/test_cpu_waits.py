@@ -1,0 +1,97 @@
+"""A deadline that is missed while servers wait for a CPU (checker/facts/cpu_waits.py).
+
+The deadline for a leader is 3.2 s here, and the failure detection time is 0.2 s.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.checker.long_story import EVERYONE, answer, judged, led
+from tests.checker.primary_story import PrimaryStory
+from tests.checker.story import Story, cut
+
+BUSY, MILDLY_BUSY, THREE_SPIN, FIVE_SPIN = (0.1, 0.9), (0.01, 0.1), (2 / 3, 1 / 3), (0.4, 0.6)
+"""The shares of the time that a server runs and waits.  The last two are for spinning servers on two idle cores."""
+
+
+def outage(length_s: float) -> Story:
+    """All three servers are without a leader for this long, from 3 s on."""
+    story = led()
+    for host in EVERYONE:
+        story.state(host, at=3)
+    story.elect("n3", epoch=2, at=2.95 + length_s)
+    return story
+
+
+@pytest.mark.parametrize(
+    ("length_s", "until_s", "shares", "expected"),
+    [
+        (3.1, 99, BUSY, "valid"),
+        (3.5, 3, BUSY, "no-leader"),  # the machine was busy only before the outage
+        (3.5, 99, BUSY, "starved"),
+        (4.5, 99, MILDLY_BUSY, "starved"),  # each of three servers waits a tenth of the time
+        (4.7, 99, MILDLY_BUSY, "no-leader"),
+        (7.2, 4, BUSY, "starved"),  # a stall explains its 0.9 s, and a second attempt
+        (7.4, 4, BUSY, "no-leader"),
+        (70, 99, BUSY, "no-leader"),
+        (4.9, 99, THREE_SPIN, "no-leader"),
+        (8.1, 99, FIVE_SPIN, "no-leader"),
+    ],
+)
+def test_a_missed_deadline_is_inconclusive_as_far_as_the_waits_explain_it(
+    length_s: float, until_s: float, shares: tuple[float, float], expected: str, tmp_path: Path
+) -> None:
+    story = outage(length_s)
+    story.wait_for_cpu("n1 n2 n3", 0, until_s, *shares)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+def test_the_reason_says_who_waited_for_how_long_and_what_to_do(tmp_path: Path) -> None:
+    story = outage(4)
+    story.wait_for_cpu("n1 n3", 3, 5)
+    (reason,) = judged(story, tmp_path).unknown
+    assert reason.message.endswith(
+        "(bound 3.2 s), but n1 and n3 waited for a CPU for up to 1.8 s of that time; "
+        "run it again on a less busy machine, or with fewer servers or longer timeouts"
+    )
+
+
+def test_the_first_election_of_cold_servers_may_be_late_too(tmp_path: Path) -> None:
+    story = Story(3)
+    story.elect("n3", epoch=1, at=4)
+    story.create(1, at=5)
+    story.wait_for_cpu("n1 n2 n3", 0, 3.5)
+    assert answer(judged(story, tmp_path, epoch=1)) == "starved"
+
+
+def test_a_server_outside_the_majority_explains_nothing(tmp_path: Path) -> None:
+    story = led()
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2, end=20)
+    story.state("n2", at=3)
+    story.wait_for_cpu("n1", 2, 20)
+    story.elect("n3", epoch=2, at=7, voters="n2 n3")
+    story.follow("n1", "n3", 2, at=20.5)
+    assert answer(judged(story, tmp_path)) == "no-leader"
+
+
+def test_two_leaders_in_one_epoch_fail_the_run_on_a_busy_machine(tmp_path: Path) -> None:
+    story = led()
+    story.lead("n2", epoch=1, at=3)
+    story.wait_for_cpu("n1 n2 n3", 0, 99)
+    assert "two-leaders" in [violation.code for violation in judged(story, tmp_path).violations]
+
+
+@pytest.mark.parametrize(("host", "status"), [("n2", "unknown"), ("d1", "unknown"), ("lb", "invalid")])
+def test_a_failover_depends_on_the_coordinators_but_not_on_an_unused_service(
+    host: str, status: str, tmp_path: Path
+) -> None:
+    story = PrimaryStory(run={"ensemble": {"lb": {"sid": 20, "role": "service", "name": "lb", "used_by": []}}})
+    story.kill("n1", 10, 40)
+    story.promote("n2", 23)
+    story.streams("n1", "n2", 41)
+    story.wait_for_cpu(host, 12, 18)
+    results = story.finish().check(tmp_path).results
+    assert next(result.status for result in results if result.name == "convergence") == status
