@@ -11,6 +11,7 @@ in the same way with the editable install that runs these tests.
 from __future__ import annotations
 
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -28,6 +29,8 @@ import pytest
 from packaging.requirements import Requirement
 
 import onethrone
+from onethrone.harness.systems.packages import conda
+from onethrone.harness.systems.packages.program_cache import Platform
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
 from tests.support.lab_runs import doubts
@@ -38,6 +41,8 @@ pytestmark = pytest.mark.slow
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 OTHER_PYTHON = os.environ.get("ONETHRONE_WHEEL_PYTHON")
+NEWEST_PYTHON = "3.15.1"
+"""The newest release that docs/install.md names.  The other tests usually run on the oldest."""
 PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
 DEADLINE_S = 300.0
 USERS_MODULES = ("node.py", "harness.py", "nemesis.py", "checker/__init__.py")
@@ -248,6 +253,29 @@ def test_a_run_on_a_lab(user: User) -> None:
     assert verdict.valid is not False
     assert not doubts(verdict)
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
+
+
+@pytest.mark.lab
+@pytest.mark.pypi
+def test_a_lab_runs_on_a_python_in_the_home_folder(wheel: Path) -> None:
+    """The newest Python from conda-forge, in an environment that uv created, for an ordinary user.
+
+    A lab's hosts hide the home folders, and /tmp in the same way.  So none of their processes may need this Python.
+    """
+    with tempfile.TemporaryDirectory(prefix="onethrone-home-") as name:
+        home = Path(name)
+        here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+        conda.install("python", NEWEST_PYTHON, here, home / "miniforge")
+        uv = (sys.executable, "-m", "uv")
+        check_call(*uv, "venv", "--python", home / "miniforge/bin/python3", home / "venv")
+        check_call(*uv, "pip", "install", "--link-mode=copy", "--python", home / "venv/bin/python", wheel)
+        shutil.copy(SCHEDULES / "held-cut.json", home)
+        ordinary_user.own(home)
+        user = User(home / "venv", home)
+
+        user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json", codes=(0, 2))
+        assert not doubts(onethrone.load(home / "results/latest").verdict)
+        user.run("python", "-m", "pip", "--version")  # `--pypi` needs it, and uv does not install it by itself
 
 
 @pytest.fixture(scope="module")

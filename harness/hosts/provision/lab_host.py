@@ -6,14 +6,20 @@ controller's cache of programs, so that nothing has to be uploaded.
 
 Its process 1 adopts orphans, and is its resolver (`nemesis.injector.network.resolver`).  The hosts' names are not in
 /etc/hosts, so that they can follow a new address.
+
+Process 1 runs on the host's own `python3`, like all our programs on hosts.  It cannot keep the controller's Python,
+which may be installed in a home folder (pyenv, conda, uv): the host hides that folder, and the next import would fail.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import shutil
 import signal
 import socket
 from pathlib import Path
+from typing import NoReturn
 
 from onethrone.harness.hosts.provision import linux
 from onethrone.nemesis.injector.network import resolver
@@ -33,6 +39,9 @@ OWN_FILES = ("passwd", "shadow", "group", "hosts", "hostname")
 """Files of /etc that each host has of its own, below `<lab>/hosts/<host>/etc`."""
 
 RESOLV_CONF = "/etc/resolv.conf"
+
+RESOLVER_PROGRAM = "/run/onethrone-resolver.py"
+"""Where a host has its copy of the resolver's source."""
 
 PROGRAMS = "programs"
 """A link below `<lab>/hosts/<host>` to the controller's cache of programs, if it can have one."""
@@ -67,18 +76,31 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
     if os.fork() != 0:
         return
     try:
+        resolver_source = Path(resolver.__file__).read_bytes()  # the host's mounts may hide this file
         socket.sethostname(name)
         _mount_host(os.path.join(directory, "hosts", name))
         _mount_resolver()
-        dns = resolver.Resolver(resolver.listen(), addresses)
-        report.send(f"ready {name}".encode())
+        _become_resolver(resolver_source, addresses, report, f"ready {name}")
     except BaseException as error:  # noqa: BLE001 - a process of its own: it reports its failure, and exits
         report.send(f"failed {name}: {error}".encode())
         os._exit(1)
-    report.close()
-    # An ignored SIGCHLD lets the kernel reap the orphans that process 1 inherits.
+
+
+def _become_resolver(source: bytes, addresses: dict[str, str], report: socket.socket, ready_message: str) -> NoReturn:
+    """Replace this process with the resolver, which sends `ready_message` once it listens.  Raises OSError."""
+    python = shutil.which("python3", path=linux.PATH)
+    if python is None:
+        raise OSError(
+            "it has no python3. A host cannot see a Python in a home folder, so install the distribution's as well "
+            "(Debian: apt-get install python3)"
+        )
+    Path(RESOLVER_PROGRAM).write_bytes(source)
+    report.set_inheritable(True)
+    # Both settings survive the exec.  With SIGCHLD ignored, the kernel reaps the orphans that process 1 inherits.
+    # Python would otherwise exit on SIGINT, and the whole host with it.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    dns.serve()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    os.execv(python, [python, "-I", "-S", RESOLVER_PROGRAM, json.dumps(addresses), str(report.fileno()), ready_message])
 
 
 def _mount_resolver() -> None:

@@ -275,6 +275,19 @@ def _report(out: int, **facts: object) -> None:
         os.write(out, json.dumps(facts).encode() + b"\n")
 
 
+def _quote_log(directory: str) -> str:
+    """The last line that a process of the lab wrote to its standard error, as the end of a message; or nothing.
+
+    The creator cannot read the log itself, because it is removed with the lab.
+    """
+    try:
+        with open(os.path.join(directory, "lab.log"), encoding="utf-8", errors="replace") as log:
+            lines = log.read().strip().splitlines()
+    except OSError:
+        return ""
+    return f" ({lines[-1]})" if lines else ""
+
+
 def _wait_for_files(stop_events: select.poll) -> None:
     """Wait until the creator has written the hosts' files, which it reports in a line on standard input."""
     stop_events.register(0, select.POLLIN)
@@ -365,7 +378,7 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
         os.close(out)
         stop_events.poll()
     except (_Failed, OSError) as error:
-        _report(out, error=str(error), no_engine=isinstance(error, container_host.NoEngine))
+        _report(out, error=f"{error}{_quote_log(directory)}", no_engine=isinstance(error, container_host.NoEngine))
         return 1
     finally:
         if init > 0:

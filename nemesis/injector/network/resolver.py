@@ -17,6 +17,8 @@ The rules:
 5.  Only lookups of IPv4 addresses are counted, and not those from `PROBE_ADDRESS`.
 
 The wire format is that of RFC 1035, over UDP only.  An answer has as many records as fit in 512 bytes.
+
+A host runs a copy of this one file as a program, so it must import nothing else of ours.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ import json
 import os
 import socket
 import struct
+import sys
 import time
 import traceback
 from collections.abc import Mapping
@@ -37,6 +40,8 @@ PROBE_ADDRESS = "127.0.0.12"
 FOLDER = "/run/onethrone-dns"
 DOMAIN = "lab.internal"
 RECORDS, FAULT, MET = "records", ".fault", ".met"
+ERROR = "error"
+"""The file in `FOLDER` that holds the traceback of the resolver's latest failure."""
 
 ANSWERS = ("timeout", "servfail", "nxdomain", "stale", "slow")
 A, PTR = 1, 12
@@ -211,7 +216,7 @@ class Resolver:
             try:
                 self.step()
             except Exception:  # noqa: BLE001 - such as a file of a wrong shape
-                with contextlib.suppress(OSError), open(os.path.join(self._folder, "error"), "w") as file:
+                with contextlib.suppress(OSError), open(os.path.join(self._folder, ERROR), "w") as file:
                     traceback.print_exc(file=file)
                 time.sleep(RECHECK_S)
 
@@ -242,3 +247,15 @@ def _count(zone: Zone, name: str) -> None:
     for path in zone.faults_of(name):
         met = read(path + MET)
         write(path + MET, {**met, name: met.get(name, 0) + 1})
+
+
+def main(addresses_json: str, report_descriptor: str, ready_message: str) -> NoReturn:
+    """Listen, tell the lab's supervisor through an inherited socket that the host is ready, and serve for ever."""
+    resolver = Resolver(listen(), json.loads(addresses_json))
+    with socket.socket(fileno=int(report_descriptor)) as report:
+        report.send(ready_message.encode())
+    resolver.serve()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
