@@ -46,6 +46,8 @@ from onethrone.nemesis.formatting import join_names
 
 LISTEN_S = 30.0
 """Maximum seconds for a host to start the probe and listen."""
+EXIT_S = 10.0
+"""Maximum seconds for the probe to exit when it is asked to."""
 SPARE_S = 20.0
 """Extra seconds for a slow host, beyond the time of all tries."""
 CANDIDATES_MAX = 8
@@ -274,6 +276,7 @@ class _ConnectivityTest:
                 self._connect(
                     {name: self._next(listeners, options[name], rank) for name, listeners in listening.items()}
                 )
+            _on_all(lambda name: self._probes[name].release_ports(), listening)
 
     def _next(self, listeners: Sequence[_Listener], addresses: Sequence[str], rank: int) -> list[_Listener]:
         """Of these, the listeners at the address of this rank, if all addresses before it have problems."""
@@ -443,6 +446,13 @@ class _Probe:
             shown = line[:ANSWER_SHOWN_BYTES].decode(errors="replace")
             raise HostError(self._remote.name, "the probe's answer cannot be read", output=shown) from None
         return reply
+
+    def release_ports(self) -> None:
+        """End the program, and wait until it has exited.  Otherwise a server could start while it still listens."""
+        if self._process is not None:
+            with contextlib.suppress(HostError):  # the next command on an unreachable host reports that
+                self._process.send_line(b'{"exit": true}')
+                self._process.wait(EXIT_S * self._remote.slowness)
 
     def close(self) -> None:
         if self._process is not None:

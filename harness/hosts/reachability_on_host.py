@@ -9,9 +9,14 @@ It talks in lines, each a JSON object:
     -> {"listen": [0], "free": [98]}                             the errno of each, 0 where it listens or could
     <- {"reach": [["tcp", "10.42.0.2", 3888, "77e0"]]}
     -> {"reach": [["77e0", ""]]}                                 the token that came back, or why none did
+    <- {"exit": true}                                            no answer; the ports are free once it has exited
 
 Whoever connects is sent the token, so that a caller knows which host answered.  The program writes no file, and ends
 with its input, or after LIFE_S seconds.  It uses the standard library alone, and runs on Python 3.9.
+
+Every TCP connection ends with a reset.  After an ordinary close, the kernel keeps the connection in the state TIME_WAIT
+for a minute.  That would block the port for a server that binds without SO_REUSEADDR, and it would look like a
+connection that the server had made.
 """
 
 from __future__ import annotations
@@ -22,6 +27,7 @@ import os
 import selectors
 import signal
 import socket
+import struct
 import sys
 import threading
 import time
@@ -60,7 +66,12 @@ def listener(protocol: str, address: str, port: int) -> socket.socket:
 
 def new_socket(protocol: str, address: str) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    return socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM)
+    if protocol != "tcp":
+        return socket.socket(family, socket.SOCK_DGRAM)
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    # A linger time of zero turns a close into a reset.  The connections that a listener accepts inherit the option.
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    return sock
 
 
 def answer(listeners: list[socket.socket], token: bytes) -> None:
@@ -72,10 +83,14 @@ def answer(listeners: list[socket.socket], token: bytes) -> None:
             for key, _ in selector.select():
                 ready: socket.socket = key.data
                 with contextlib.suppress(OSError):  # the caller is gone, and tries again if it wants to know
-                    if ready.type == socket.SOCK_STREAM:
-                        with ready.accept()[0] as connection:
-                            connection.settimeout(TRY_S)
-                            connection.sendall(token)
+                    if ready not in listeners:  # the caller has hung up
+                        selector.unregister(ready)
+                        ready.close()
+                    elif ready.type == socket.SOCK_STREAM:
+                        # It stays open until the caller hangs up, because our reset could overtake the token.
+                        connection = ready.accept()[0]
+                        selector.register(connection, selectors.EVENT_READ, connection)
+                        connection.sendall(token)
                     else:
                         ready.sendto(token, ready.recvfrom(TOKEN_MAX_BYTES)[1])
 
@@ -128,6 +143,8 @@ def main() -> None:
 
     for line in iter(sys.stdin.readline, ""):
         request = json.loads(line)
+        if "exit" in request:
+            return
         if "reach" in request:
             with ThreadPoolExecutor(AT_ONCE) as pool:
                 reply(reach=list(pool.map(reach, request["reach"])))

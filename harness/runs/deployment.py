@@ -37,6 +37,7 @@ from onethrone.harness.runs.faults.fault_router import FaultRouter
 from onethrone.harness.runs.servers import names
 from onethrone.harness.runs.servers.installation import Installation
 from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, Intake
+from onethrone.harness.runs.servers.own_errors import OwnErrors
 from onethrone.harness.runs.servers.server_files import ServerFiles
 from onethrone.harness.runs.servers.startup import StartOrder
 from onethrone.harness.runs.servers.status_poller import StatusPoller
@@ -111,6 +112,7 @@ class Deployment:
         self.faults = FaultRouter(
             plan, cluster, system, installation, self._injectors, self.intake, monitor, self._reboot
         )
+        self.own_errors = OwnErrors(cluster, directory, self._injectors, monitor)
         self._init_output = b""
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self.installation.servers.items() if server.status},
@@ -136,6 +138,7 @@ class Deployment:
         self._status_poller.stop()
         self.faults.rejoin_checks.stop()
         self.still_broken += self.faults.power.close()
+        self.own_errors.collect()  # if the run failed before its first phase, nobody has asked for them yet
         unclean = set()
         for host, answer in self._injectors.shutdown().items():
             if not answer.ok:
@@ -384,8 +387,7 @@ class Deployment:
             release = self.installation.release_on[host] = self.installation.releases[event["version"]]
             self.intake.parsers[host] = release.system.server(host).parser()
         elif event["event"] == "peer":
-            for peer in (name for name, own in self._cluster.current_addresses.items() if event["address"] in own):
-                self.order.on_connection(*((peer, host) if event["inbound"] else (host, peer)))
+            self._on_peer(host, event)
         else:
             if lines := event.get("last_lines"):
                 event = event | {"last_lines": list(map(masking.masked, lines))}
@@ -393,6 +395,17 @@ class Deployment:
             self.order.on_event(host, event)
             if event["event"] == "stopped" and not event.get("asked"):
                 self._retry_if_rejoining(host)
+
+    def _on_peer(self, host: str, event: dict[str, Any]) -> None:
+        """Record that one host has connected to another, unless that was our own client on a server's host."""
+        installation = self.installation
+        for peer, addresses in self._cluster.current_addresses.items():
+            if event["address"] not in addresses:
+                continue
+            source, target = (peer, host) if event["inbound"] else (host, peer)
+            is_to_proxy = (installation.specs[target].startup.name or target) == installation.proxy
+            if not (event["may_be_ours"] and source in installation.servers and is_to_proxy):
+                self.order.on_connection(source, target)
 
     def _retry_if_rejoining(self, host: str) -> None:
         """Only we know whether it had rejoined.  Waiting for the answer would hold up the host's other events."""

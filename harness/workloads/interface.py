@@ -193,6 +193,11 @@ class Application(NamedTuple):
     via: str
     sessions: Clients
 
+    def proxy(self) -> tuple[str, list[int]]:
+        """The name and the ports in `via`, such as "haproxy" and [5000, 5001].  Without a proxy, there are no ports."""
+        name, _, ports = self.via.partition(":")
+        return name, [int(port) for port in ports.split(",") if port.isdecimal()]
+
 
 class BurstLimits(NamedTuple):
     """The most that bursts ask of a client: sessions on one server, and writes a second."""

@@ -229,9 +229,10 @@ class Daemon:
 
     def _watch_peers(self) -> None:
         self.later(PEERS_PERIOD_S, self._watch_peers)
-        if any(server.definition.get("reports_peers") for server in self.host.servers.values()):
-            for address, is_inbound in self._peers.new():
-                self.notify("peer", address=address, inbound=is_inbound)
+        for server in self.host.servers.values():
+            if server.definition.get("reports_peers"):
+                for peer in self._peers.new(server.definition.get("proxy_ports", ()), server.open_sockets):
+                    self.notify("peer", **peer._asdict())
 
     def _report_starvation(self) -> None:
         for event, fields in self.starvation.pop_events():

@@ -5,7 +5,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
                 "step_down", "step_down_s", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
-                "restart", "health", "service", "reports_peers", "data": {"path", "installed", "seed"}}}
+                "restart", "health", "service", "reports_peers", "proxy_ports", "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
     define      {"server", "empty"}                         for the next `start`; faults keep their hold on the server

@@ -30,6 +30,10 @@ class Installation:
         self._seed = seed
         self._step_down_s = step_down_s
         self._has_agent = bool((replication := system.profile().replication) and replication.agent)
+        clients = system.profile().clients
+        application = clients.application if clients else None
+        self.proxy, self._proxy_ports = application.proxy() if application else ("", [])
+        """The name and the ports of the service through which our own clients write, if there is one."""
         self.directory = directory
         self.folders = {
             host: SharedFolder(remote, cluster.privilege[host], directory) for host, remote in cluster.remotes.items()
@@ -107,6 +111,7 @@ class Installation:
             "clock": command.clock if is_skewed else None,
             "supervisor": command.takes_wrappers,
             "reports_peers": bool(self._cluster.services),
+            "proxy_ports": self._proxy_ports,
             "step_down_s": self._step_down_s,
             "stops_its_daemons": self._has_agent,  # our SIGTERM would keep a primary's last writes from its replicas
         }

@@ -573,4 +573,5 @@ def main(config_path: str, role: str, *wrappers: str) -> int:
 
 
 if __name__ == "__main__":
+    common.record_crashes(sys.argv[1])
     os._exit(main(*sys.argv[1:]))  # the probe's thread may be in the middle of a command

@@ -40,9 +40,9 @@ import time
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 if TYPE_CHECKING or __package__:
-    from onethrone.harness.systems.toml_system.commands_on_host import OUTPUT_MAX, Commands
+    from onethrone.harness.systems.toml_system.commands_on_host import OUTPUT_MAX, Commands, record_crashes
 else:
-    from commands_on_host import OUTPUT_MAX, Commands
+    from commands_on_host import OUTPUT_MAX, Commands, record_crashes
 
 OPERATIONS = ("write", "read", "read_all", "append")
 READ_ALL_MAX = 16 << 20
@@ -414,4 +414,5 @@ def main(config_path: str) -> NoReturn:
 
 
 if __name__ == "__main__":
+    record_crashes(sys.argv[1])
     main(sys.argv[1])

@@ -46,6 +46,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -79,6 +80,8 @@ LIBRARY = "lib"
 """The folder beside this program with what scripts may import (`onethrone.on_host`)."""
 CHECK_LOG = "--check-log"
 CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
+OWN_ERRORS = "onethrone-errors.log"
+"""The file beside `commands.json` that gets the tracebacks of our own programs."""
 
 
 class Commands:
@@ -342,6 +345,33 @@ def log_event(**fields: Any) -> None:
     os.write(1, f"{PREFIX}{json.dumps(fields)}\n".encode())
 
 
+def record_crashes(config_path: str) -> None:
+    """From now on, append each uncaught exception to `OWN_ERRORS`, where the controller looks for it.
+
+    Our standard error is the server's log, so a traceback there would pass for the server's own.
+    """
+    path = os.path.join(os.path.dirname(os.path.abspath(config_path)), OWN_ERRORS)
+
+    def record(kind: type[BaseException], error: BaseException | None, stack: TracebackType | None) -> None:
+        import traceback  # not at each start of a server
+
+        try:
+            with open(path, "a", encoding="utf-8") as file:
+                traceback.print_exception(kind, error, stack, file=file)
+        except OSError:
+            traceback.print_exception(kind, error, stack)
+
+    def record_and_die(kind: type[BaseException], error: BaseException, stack: TracebackType | None) -> None:
+        try:
+            record(kind, error, stack)
+        finally:
+            # Our exit code passes for the server's.  Unlike an exit with 1, a SIGKILL is never blamed on the server.
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    sys.excepthook = record_and_die
+    threading.excepthook = lambda failure: record(failure.exc_type, failure.exc_value, failure.exc_traceback)
+
+
 def _copy_lines(lines: IO[bytes]) -> None:
     for line in iter(lambda: lines.readline(OUTPUT_MAX), b""):
         os.write(1, line.rstrip(b"\n") + b"\n")
@@ -476,6 +506,7 @@ def main(config_path: str, *wrappers: str) -> int:
 
 
 if __name__ == "__main__":
+    record_crashes(sys.argv[1])
     code = main(*sys.argv[1:])
     sys.stdout.flush()
     os._exit(code)  # threads may be in the middle of a command

@@ -188,7 +188,6 @@ def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[R
         [sys.executable, "-S", "-E", "-c", _PROBE],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
     )
     assert process.stdin is not None
     assert process.stdout is not None

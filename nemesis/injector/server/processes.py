@@ -45,7 +45,7 @@ from onethrone.nemesis.injector.container import Container
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.disk import state_files, syncs
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.server import exits
+from onethrone.nemesis.injector.server import exits, sockets
 from onethrone.nemesis.injector.server.children import Children
 from onethrone.nemesis.injector.server.health import Health
 from onethrone.nemesis.injector.server.process_tree import GuardedProcessTree, ProcessTree
@@ -320,6 +320,10 @@ class ServerProcess:
         comes_back = always_restarts or time.monotonic() < self.restarts_until
         if (comes_back and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
+
+    def open_sockets(self) -> set[str]:
+        """The inodes of the sockets that the server's processes have open, without those of our helpers."""
+        return {inode for process in self.tree.members() for inode in sockets.held_by(process.pid)}
 
     def check_children(self) -> None:
         """Rule 10.  Called several times a second."""

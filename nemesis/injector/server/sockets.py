@@ -6,13 +6,16 @@ import contextlib
 import ipaddress
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from typing import Callable, NamedTuple
 
 LINES_MAX = 10_000
 PEERS_MAX = 1000
 """Maximum number of peers that are reported in a run."""
 _LOCAL, _REMOTE, _STATE, _TIMER, _INODE = 1, 2, 3, 5, 9
 _LISTENING = "0A"
+_NO_OWNER = "0"
+"""The inode of a connection that its process has closed."""
 
 
 def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
@@ -59,21 +62,56 @@ def serving() -> tuple[set[str], set[str]]:
     return listening, {row[_INODE] for row in tcp if port(row[_LOCAL]) in ports} - listening
 
 
+class Peer(NamedTuple):
+    """The other end of a connection.
+
+    Attributes:
+        address: Its IP address.
+        inbound: Whether it connected to this host, and not this host to it.
+        may_be_ours: Whether one of our own clients may have made the connection.
+    """
+
+    address: str
+    inbound: bool
+    may_be_ours: bool
+
+
 class Peers:
-    """Finds out who connects to whom.  One end of a closed TCP connection stays listed for a minute."""
+    """Finds out who connects to whom, from the host's table of sockets.
+
+    One end of a closed TCP connection stays in that table for a minute, so one look per second misses no connection.
+    For the same reason, the table may start with connections from before the run.  Those are ignored.
+    """
 
     def __init__(self) -> None:
         self._ports: set[int] = set()
-        """Those on which somebody has ever listened."""
-        self._seen: set[tuple[str, bool]] = set()
+        """The ports on which somebody has ever listened."""
+        self._seen: set[Peer] = set()
+        self._earlier = {(row[_LOCAL], row[_REMOTE]) for row in rows("tcp") if row[_INODE] == _NO_OWNER}
 
-    def new(self) -> list[tuple[str, bool]]:
-        """The addresses that were not seen before, each with whether it connected to us."""
+    def new(self, client_ports: Collection[int], server_sockets: Callable[[], set[str]]) -> list[Peer]:
+        """Returns the peers that were not returned before.
+
+        Args:
+            client_ports: The ports of other hosts to which our own clients connect.  A connection to such a port may
+                be ours, unless the server has it open.
+            server_sockets: Returns the inodes of the sockets that the server has open.
+        """
         table = [*rows("tcp"), *rows("udp")]
         self._ports.update(port(row[_LOCAL]) for row in table if row[_STATE] == _LISTENING)
-        ends = {
-            (row[_REMOTE].partition(":")[0], port(row[_LOCAL]) in self._ports) for row in table if port(row[_REMOTE])
-        }
-        fresh = sorted(ends - self._seen)[: PEERS_MAX - len(self._seen)]
+        self._earlier &= {(row[_LOCAL], row[_REMOTE]) for row in table}
+        of_server = server_sockets() if client_ports else set()
+        ends = set()
+        for row in table:
+            if not port(row[_REMOTE]) or (row[_LOCAL], row[_REMOTE]) in self._earlier:
+                continue
+            inbound = port(row[_LOCAL]) in self._ports
+            if inbound:
+                may_be_ours = port(row[_LOCAL]) in client_ports
+            else:
+                may_be_ours = port(row[_REMOTE]) in client_ports and row[_INODE] not in of_server
+            ends.add((row[_REMOTE].partition(":")[0], inbound, may_be_ours))
+        peers = {Peer(str(address(remote + ":")), inbound, may_be_ours) for remote, inbound, may_be_ours in ends}
+        fresh = sorted(peers - self._seen)[: PEERS_MAX - len(self._seen)]
         self._seen.update(fresh)
-        return [(str(address(remote + ":")), is_inbound) for remote, is_inbound in fresh]
+        return fresh

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness.hosts import reachability_on_host
+from onethrone.nemesis.injector.server import sockets
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
 
@@ -75,6 +76,18 @@ def test_whoever_connects_learns_who_answered_and_else_why_nobody_did(python: st
         ]
         assert second.ask(reach=[["tcp", one, 3888, "aa"]])["reach"] == [["aa", ""]]
         assert (first.end(), second.end()) == (0, 0)
+
+
+def test_it_leaves_no_connection_behind_that_would_block_a_port(python: str) -> None:
+    address = f"{network()}.1"
+    with program(python, try_s=20) as listener, program(python, try_s=20) as caller:
+        listener.ask(token="aa", listen=[["tcp", address, 3888]], free=[])
+        assert caller.ask(reach=[["tcp", address, 3888, "aa"]] * 20)["reach"] == [["aa", ""]] * 20
+        assert (listener.end(), caller.end()) == (0, 0)
+    ends = [end for row in sockets.rows("tcp") for end in row[1:3]]
+    assert [end for end in ends if str(sockets.address(end)) == address] == []
+    with socket.socket() as server:  # without SO_REUSEADDR
+        server.bind((address, 3888))
 
 
 @pytest.mark.slow
