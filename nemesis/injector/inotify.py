@@ -9,6 +9,10 @@ from typing import Any
 
 MODIFIED, WRITTEN, MOVED_HERE = 0x2, 0x8, 0x80
 """The file grew or was overwritten; whoever wrote it has closed it; it took its name from another one."""
+CLOSED = 0x8 | 0x10
+"""A writer or a reader has closed the file."""
+ONCE = 0x80000000
+"""The watch ends with its first event."""
 
 _EVENT = struct.Struct("iIII")
 

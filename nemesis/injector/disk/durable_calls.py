@@ -20,6 +20,8 @@ from onethrone.nemesis.injector.errors import Refused
 
 # From Linux's headers.  O_SYNC includes the bit of O_DSYNC, and O_TMPFILE that of O_DIRECTORY.
 _SYNCHRONOUS = os.O_DSYNC | os.O_DIRECT
+_NEVER_TRUNCATES = os.O_EXCL | os.O_PATH | os.O_DIRECTORY
+"""With one of these flags, O_TRUNC leaves an existing file as it is."""
 _RWF_DSYNC_OR_SYNC, _MS_SYNC, _RANGE_WRITE, _AT_FDCWD, _PATH_MAX = 2 | 4, 4, 2, -100, 4096
 _KEEP_SIZE = 1
 _LMDB_MAGIC = (0xBEEFC0DE).to_bytes(4, "little")
@@ -93,8 +95,12 @@ def _resize(writes: UnsyncedWrites, call: Call) -> None:
     path = _path(call, _AT_FDCWD, args[0]) if name == "truncate" else _descriptor(call, args[0])
     mode, size = (args[1] & 0xFFFFFFFF, args[2] + args[3]) if name == "fallocate" else (0, args[1])
     with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-        if mode & ~_KEEP_SIZE or (name != "fallocate" and size < os.stat(path).st_size):
+        if name != "truncate" and not os.lstat(path).st_mode & stat.S_IWUSR:
+            return  # the descriptor is not open for writing, so the call fails
+        if mode & ~_KEEP_SIZE:
             writes.discard(path)
+        elif name != "fallocate" and size < os.stat(path).st_size:
+            writes.truncate(path, size)
         elif not mode:
             writes.allocate(path, size)
 
@@ -107,9 +113,9 @@ def _path_and_flags(call: Call) -> tuple[str, int]:
 
 def _open(writes: UnsyncedWrites, call: Call) -> None:
     path, flags = _path_and_flags(call)
-    if flags & os.O_TRUNC and os.path.isfile(path):
+    if flags & os.O_TRUNC and not flags & _NEVER_TRUNCATES and os.path.isfile(path):
         with contextlib.suppress(FileNotFoundError):
-            writes.discard(path)
+            writes.truncate(path, 0)
     if not flags & _SYNCHRONOUS or flags & os.O_ACCMODE == os.O_RDONLY:
         return
     if not (_is_lmdb(path, flags) and writes.write_synchronously(path, after_sync=True)):

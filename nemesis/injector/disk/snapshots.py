@@ -16,6 +16,8 @@ from typing import NamedTuple
 from onethrone.nemesis.injector.errors import Refused
 
 BLOCK_BYTES = 64 << 10
+PAGE_BYTES = 4096
+"""The unit in which ext4 writes a file."""
 _ZEROS = bytes(BLOCK_BYTES)
 
 
@@ -56,6 +58,20 @@ class Snapshot(NamedTuple):
             old, first = blocks.get(offset, b"").ljust(len(new), b"\0"), max(0, start - offset)
             blocks[offset] = old[:first] + new[first:] + old[len(new) :]
         return self._replace(size=max(self.size, end), blocks=blocks)
+
+    def truncated(self, descriptor: int, size: int) -> Snapshot:
+        """What is durable once the file's truncation to `size` bytes is committed.
+
+        If the new end is inside a page, ext4 zeroes the rest of that page, and writes the page with the commit.
+        """
+        if size and not self.is_whole:
+            return Snapshot.unknown("it was truncated, and not synced since")
+        page_start = size - size % PAGE_BYTES
+        blocks = {offset: block[: page_start - offset] for offset, block in self.blocks.items() if offset < page_start}
+        shortened = Snapshot(page_start, 0, blocks, self.doubt if size else "")
+        if size == page_start:
+            return shortened
+        return shortened.next_range(descriptor, page_start, page_start + PAGE_BYTES)
 
     def _read(self, descriptor: int, offsets: list[int], size: int, zeros: bool = False) -> dict[int, bytes]:
         blocks = {}

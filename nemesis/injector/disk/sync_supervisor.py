@@ -218,7 +218,7 @@ class Supervisor:
         if not restarts.IS_POSSIBLE:
             self._report_doubt("calls can be restarted only on x86-64", lasts=True)
         if self._writes is not None:  # or a cut could undo what we did to its folder between two starts
-            self._writes.commit()
+            self._writes.restart()
         self._listeners[descriptors[0]] = seccomp.Listener(descriptors[0])
         self._poll.register(descriptors[0], select.POLLIN)
         with contextlib.suppress(OSError):  # the injector or the wrapper was killed

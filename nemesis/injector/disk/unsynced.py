@@ -11,21 +11,28 @@ would leave at that instant.  After the server is killed, `lose` puts back the o
     the space that it allocated.  A write that is older than WRITEBACK_S stays.
 2.  The journal commits with any sync, and after COMMIT_S.  A later rename or truncation is undone, with every change
     of names that followed it.
-3.  A file that replaces another has its content once that rename is committed (`auto_da_alloc` in ext4(5)).
+3.  A commit makes a truncation or a rename durable, but not the data that was written with it.  So a file that was
+    truncated to nothing and rewritten, or renamed over another without a sync, is empty.  ext4 starts to write such a
+    file at the close or the rename (`auto_da_alloc` in ext4(5)), but nothing waits for that write, not even a commit.
+    The content is safe FLUSH_S later.  (Once the write has started, ext4 may also leave zeros in place of the content.)
 4.  Snapshots have a `_Budget` of time, and one of memory.  Beyond them a file loses only what was appended.
 5.  A file loses nothing if it was opened for synchronous writes.
 6.  A container's files are followed in its writable layer.  One that comes from the image counts as synced when we
-    first see it there.
+    first see it there, and when it is replaced, as a start script does with a configuration file.
 7.  The evidence names each file that may have `kept` unsynced data because of such a limit, and says why.
 8.  After a way of syncing that we cannot follow, nothing is lost, and the evidence says why.
 
 Example: a server writes and syncs "vote.tmp", renames it to "vote", and does not sync the folder.  A cut 2 s later
 leaves the old "vote", and the new one as "vote.tmp".
+
+Example: a server opens "term" with O_TRUNC, writes it and closes it.  A cut 2 s later leaves the old "term".  If the
+server has synced its log in the meantime, the cut leaves an empty "term".
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import stat
 import time
@@ -33,6 +40,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any, Callable, NamedTuple
 
+from onethrone.nemesis.injector import inotify
 from onethrone.nemesis.injector.container import Layers
 from onethrone.nemesis.injector.disk.data_files import (
     CHUNK_BYTES,
@@ -51,6 +59,9 @@ WRITEBACK_S = 30.0
 """Seconds after which Linux writes a file without being asked (`vm.dirty_expire_centisecs`)."""
 COMMIT_S = 5.0
 """Seconds after which ext4 commits its journal without being asked."""
+FLUSH_S = 10.0
+"""Seconds until a write that ext4 has started is durable.  It may wait 5 s in the disk's queue (`write_expire` of the
+deadline scheduler), and its blocks then read as zeros until the next commit marks them as written."""
 TICK_S = 1.0
 """Seconds between two calls of `tick`, and at least between two checkpoints."""
 FILES_MAX = 2000
@@ -82,6 +93,16 @@ class _Budget:
         self._empty_until = since + (time.thread_time() - used_s) / CPU_SHARE
 
 
+class _Truncation(NamedTuple):
+    """A call that truncates a file to `size` bytes.  We see it before the kernel does, so it may still fail."""
+
+    size: int
+    before: os.stat_result
+
+    def has_happened(self, status: os.stat_result) -> bool:
+        return (status.st_size, status.st_mtime_ns) != (self.before.st_size, self.before.st_mtime_ns)
+
+
 class _File:
     """A file that we follow.  Its descriptor keeps the kernel from giving its inode to a new file."""
 
@@ -95,6 +116,14 @@ class _File:
         self.writeback_at = time.monotonic() + WRITEBACK_S
         self.clean_mtime_ns: int | None = None
         """Its time at the snapshot, until we see that it was written since."""
+        self.truncation: _Truncation | None = None
+        """The truncation that the snapshot does not reflect yet."""
+        self.flushed_at = math.inf
+        """When the write that ext4 has started at a close or a rename is durable."""
+
+    def start_flush(self) -> None:
+        """ext4 starts to write the file.  We learn of a close, and of the deadline, up to one tick late each."""
+        self.flushed_at = min(self.flushed_at, time.monotonic() + FLUSH_S - 2 * TICK_S)
 
     @property
     def status(self) -> os.stat_result:
@@ -145,6 +174,9 @@ class UnsyncedWrites:
         """Those since the last commit, oldest first."""
         self._kept_rename: tuple[float, str] | None = None
         """The time and the name of the last rename since then that we cannot undo."""
+        self._closes = inotify.Inotify()
+        self._awaiting_close: weakref.WeakValueDictionary[int, _File] = weakref.WeakValueDictionary()
+        """The files that were truncated to nothing, and not closed since, by their watch in `_closes`."""
         self._listings = _Budget()
         self._all_synced_at = 0.0
         self.unmodeled = ""
@@ -155,6 +187,14 @@ class UnsyncedWrites:
     def commit(self) -> None:
         """All names and truncations so far are durable."""
         self._checkpoints, self._kept_rename = [], None
+        for file in self._files.values():
+            self._apply_truncation(file)
+
+    def restart(self) -> None:
+        """The server starts again.  A truncation that it was killed in the middle of will never happen."""
+        self.commit()
+        for file in self._files.values():
+            file.truncation = None
 
     def sync(self, path: str, part: tuple[int, int] | None = None, doubt: str = "") -> None:
         """The server syncs this folder, this file, or the `part` of it between two offsets."""
@@ -163,6 +203,7 @@ class UnsyncedWrites:
         if file is None:
             return
         file.synchronous |= file.synchronous_after_sync
+        file.truncation = None
         if part and file.snapshot.is_whole and file.copies.has_time:
             length = part[1] - part[0]
             if length < file.status.st_size and len(file.snapshot.blocks) + length // BLOCK_BYTES < self._room(file):
@@ -208,8 +249,12 @@ class UnsyncedWrites:
         if not is_covered or len(names) < 2 or self._is_of_image(os.path.join(self._directory().path, names[0])):
             self._checkpoints = []
             self._kept_rename = (time.time(), names[-1]) if names else self._kept_rename
-        if file is not None and replaces:
+        if file is None or not replaces:
+            return
+        if names and self._is_of_image(os.path.join(self._directory().path, names[-1])):
             self._copy(file)
+        elif file.clean_mtime_ns != file.status.st_mtime_ns:  # a file that was just synced has nothing to flush
+            file.start_flush()
 
     def allocate(self, path: str, size: int) -> None:
         """The server makes this file at least this long."""
@@ -217,13 +262,27 @@ class UnsyncedWrites:
         if file is not None and size > max(file.status.st_size, file.snapshot.size):
             file.snapshot = file.snapshot._replace(size=size)
 
+    def truncate(self, path: str, size: int) -> None:
+        """The server shortens this file to `size` bytes."""
+        path = self._below(path)
+        if self._is_of_image(path):
+            self.discard(path)
+            return
+        file = self._known_file(os.stat(path))
+        if file is None:
+            return
+        self._checkpoint_before_discarding(file)
+        file.truncation = _Truncation(size, file.status)
+        if size == 0:  # the writes that the kernel was going to make durable go with the old content
+            file.writeback_at, file.flushed_at = time.monotonic() + WRITEBACK_S, math.inf
+            self._flush_at_close(file)
+
     def discard(self, path: str) -> None:
-        """The server truncates this file, or punches a hole.  The call may fail, so we copy the result later."""
-        file = self._files.get(_key(os.stat(self._below(path))))
+        """The server removes data from this file in a way that we do not model, so we copy the result later."""
+        file = self._known_file(os.stat(self._below(path)))
         if file is not None and file.snapshot.size:
-            self._checkpoint()
-            self._checkpoints = [checkpoint for checkpoint in self._checkpoints if checkpoint.can_restore(file)]
-            self._store(file, Snapshot.unknown("it was truncated, and not synced since"))
+            self._checkpoint_before_discarding(file)
+            self._store(file, Snapshot.unknown("a part of it was discarded, and it was not synced since"))
 
     # ---- the supervisor's requests ----
 
@@ -237,6 +296,7 @@ class UnsyncedWrites:
         """Do what the kernel does without being asked, and make up for the snapshots that we lack."""
         self._expire()
         self._prune()
+        self._flush_closed_files()
         if self.unmodeled or not self._listings.has_time:
             return
         with self._giving_up(), self._listings.spending():
@@ -252,6 +312,9 @@ class UnsyncedWrites:
         with self._giving_up():
             self.find_opened()
             self._expire()
+            for file in self._files.values():
+                if time.monotonic() >= file.flushed_at:  # a tick may have had no time for it
+                    self._copy(file)
             root, now = self._directory().path, self._survey()
         if self.unmodeled:
             return {"unmodeled": self.unmodeled}
@@ -286,6 +349,8 @@ class UnsyncedWrites:
     def _copy(self, file: _File, doubt: str = "") -> None:
         status, snapshot = file.status, None
         file.clean_mtime_ns, file.writeback_at = status.st_mtime_ns, time.monotonic() + WRITEBACK_S
+        self._apply_truncation(file)
+        file.truncation, file.flushed_at = None, math.inf
         if file.synchronous:
             return
         if file.copies.has_time or status.st_size <= BLOCK_BYTES:
@@ -298,7 +363,8 @@ class UnsyncedWrites:
         self._store(file, snapshot._replace(doubt=doubt if snapshot.is_whole else TOO_COSTLY))
 
     def _catch_up(self, file: _File) -> None:
-        if time.monotonic() >= file.writeback_at:  # whatever its time says: a write to a mapping may not change that
+        # Even if its modification time is the same: a write to a mapping may not change that.
+        if time.monotonic() >= min(file.writeback_at, file.flushed_at):
             self._copy(file)
         elif not file.snapshot.is_whole and (file.clean_mtime_ns is not None or file.snapshot.doubt != TOO_COSTLY):
             self._copy(file, file.snapshot.doubt)
@@ -312,7 +378,34 @@ class UnsyncedWrites:
         self._blocks += len(snapshot.blocks) - len(file.snapshot.blocks)
         file.snapshot = snapshot
 
+    # ---- truncations ----
+
+    def _apply_truncation(self, file: _File) -> None:
+        """Shorten the file's snapshot, once the file shows that its truncation has succeeded."""
+        if file.truncation is not None and file.truncation.has_happened(file.status):
+            self._store(file, file.snapshot.truncated(file.descriptor, file.truncation.size))
+            file.truncation = None
+
+    def _flush_at_close(self, file: _File) -> None:
+        watch = self._closes.watch("/proc/self/fd/%d" % file.descriptor, inotify.CLOSED | inotify.ONCE)
+        if watch < 0:  # we will not see the close, so we assume that it follows at once
+            file.start_flush()
+        else:
+            self._awaiting_close[watch] = file
+
+    def _flush_closed_files(self) -> None:
+        while self._awaiting_close and (events := list(self._closes.changed())):
+            for watch, _ in events:
+                if file := self._awaiting_close.pop(watch, None):
+                    file.start_flush()
+
     # ---- checkpoints ----
+
+    def _checkpoint_before_discarding(self, file: _File) -> None:
+        """Keep only the checkpoints that can bring back the data that this file is about to lose."""
+        if file.snapshot.size:
+            self._checkpoint()
+            self._checkpoints = [checkpoint for checkpoint in self._checkpoints if checkpoint.can_restore(file)]
 
     def _checkpoint(self) -> bool:
         """Take one if it is due.  Returns whether there is any."""
@@ -346,7 +439,7 @@ class UnsyncedWrites:
             elif stat.S_ISLNK(status.st_mode):
                 with contextlib.suppress(FileNotFoundError):
                     state.links[name] = os.readlink(path)
-            elif file := self._files.get(_key(status)) or self._file(path):
+            elif file := self._known_file(status) or self._file(path):
                 state.files[name] = file, file.durable
         return state
 
@@ -374,8 +467,15 @@ class UnsyncedWrites:
             path = self._below(path)
             status = os.stat(path)
             if stat.S_ISREG(status.st_mode):
-                return self._files.get(_key(status)) or self._follow(path)
+                return self._known_file(status) or self._follow(path)
         return None
+
+    def _known_file(self, status: os.stat_result) -> _File | None:
+        """The file with this status, if we follow it already."""
+        file = self._files.get(_key(status))
+        if file is not None:
+            self._apply_truncation(file)
+        return file
 
     def _follow(self, path: str) -> _File:
         if len(self._files) >= FILES_MAX:

@@ -7,6 +7,7 @@ It writes to its working directory, and prints "done".  WAYS has, for each way, 
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import mmap
 import os
@@ -128,6 +129,82 @@ def truncate_and_rewrite() -> None:
     os.close(write("log", LATER[:100], os.O_TRUNC))
 
 
+@leaves(term=b"", log=SYNCED)
+def truncate_and_rewrite_and_sync_another_file() -> None:
+    """The file stays open.  After a close, ext4 would lose the new content only if the disk is slow to write it."""
+    os.fsync(write("term", SYNCED))
+    write("term", LATER, os.O_TRUNC)
+    os.fsync(write("log", SYNCED))
+
+
+@leaves(term=b"", log=SYNCED)
+def ftruncate_and_rewrite_and_sync_another_file() -> None:
+    term = write("term", SYNCED)
+    os.fsync(term)
+    os.ftruncate(term, 0)
+    os.pwrite(term, LATER, 0)
+    os.fsync(write("log", SYNCED))
+
+
+@leaves(log=SYNCED[:4096])
+def shorten_by_whole_pages_and_append() -> None:
+    log = write("log", SYNCED, os.O_APPEND)
+    os.fsync(log)
+    os.ftruncate(log, 4096)
+    os.write(log, LATER)
+    sync_folder()
+
+
+@leaves(log=SYNCED[:4096] + b"new" + SYNCED[4099:5000])
+def shorten_within_a_page() -> None:
+    """The commit of the truncation writes the page that has the new end, and no other."""
+    log = write("log", SYNCED)
+    os.fsync(log)
+    os.pwrite(log, b"new", 4096)
+    os.ftruncate(log, 5000)
+    sync_folder()
+    os.pwrite(log, LATER, 5000)
+
+
+@leaves(term=SYNCED)
+def truncate_and_rewrite_and_sync() -> None:
+    os.fsync(write("term", LARGE))
+    term = write("term", SYNCED, os.O_TRUNC)
+    os.fsync(term)
+    os.write(term, LATER)
+
+
+@leaves(term=SYNCED)
+def truncate_and_rewrite_through_a_mapping() -> None:
+    os.fsync(write("term", LARGE))
+    term = write("term", b"", os.O_TRUNC)
+    os.ftruncate(term, len(SYNCED))
+    mapped = mmap.mmap(term, 0)
+    mapped.write(SYNCED)
+    mapped.flush()
+    mapped[:100] = LATER[:100]
+
+
+@leaves(term=SYNCED, other=b"")
+def truncate_and_rewrite_with_o_dsync() -> None:
+    os.fsync(write("term", LARGE))
+    time.sleep(0.05)
+    write("other", LATER)
+    os.close(write("term", SYNCED, os.O_TRUNC | os.O_DSYNC))
+
+
+@leaves(log=SYNCED)
+def truncations_that_fail() -> None:
+    log = write("log", SYNCED)
+    os.fsync(log)
+    with contextlib.suppress(FileExistsError):
+        write("log", b"", os.O_TRUNC | os.O_EXCL)
+    with contextlib.suppress(OSError):
+        os.ftruncate(os.open("log", os.O_RDONLY), 0)
+    sync_folder()
+    os.write(log, LATER)
+
+
 @leaves(log=SYNCED, new=LATER, old=LARGE)
 def replace_and_delete_without_a_sync_of_the_folder() -> None:
     for name, content in (("log", SYNCED), ("old", LARGE), ("new", LATER)):
@@ -216,14 +293,11 @@ def rename_without_a_sync_of_the_folder() -> None:
 
 
 @leaves(log=SYNCED)
-def replace_without_a_sync_of_the_file() -> None:
+def replace_and_then_sync_the_file() -> None:
     os.fsync(write("log", b"old"))
     log = write("log.tmp", SYNCED)
     os.rename("log.tmp", "log")
-    ranges = (ctypes.c_int64(0), ctypes.c_int64(0))
-    assert LIBC.sync_file_range(log, *ranges, 1) == 0  # only waits for the writes that ext4 began at the rename
-    os.fsync(write("gone", b""))
-    os.unlink("gone")
+    os.fsync(log)
     sync_folder()
     os.write(log, LATER)
 

@@ -101,8 +101,23 @@ def test_a_file_that_was_truncated_or_rewritten_is_not_mixed_with_its_past(trial
         f"os.fsync(write('large', b'a' * {size})), write('large', b'b' * {2 * size}, os.O_TRUNC)",
         "os.fsync(write('small', b'aaaa')), os.truncate('small', 2), os.fsync(os.open('.', 0))",
     )
-    assert trial.cut()["lost_bytes"] == 0
-    assert files_in(trial.data) == {"large": b"b" * 2 * size, "small": b"aa"}
+    assert trial.cut() == {"lost_bytes": 2 * size, "lost_files": 1, "files": ["large"]}
+    assert files_in(trial.data) == {"large": b"", "small": b"aa"}
+
+
+def test_a_term_is_lost_unless_its_own_file_was_synced(trial: Trial) -> None:
+    names = ("rewritten", "renamed", "overwritten", "synced", "synced-and-renamed")
+    run(
+        trial,
+        f"for name in {names}: os.fsync(write(name, b'1'))",
+        "os.close(write('rewritten', b'22', os.O_TRUNC))",
+        "os.close(write('a.tmp', b'2')), os.rename('a.tmp', 'renamed')",
+        "os.close(write('overwritten', b'2', 0))",
+        "os.fsync(write('synced', b'2', os.O_TRUNC))",
+        "os.fsync(write('b.tmp', b'2')), os.rename('b.tmp', 'synced-and-renamed'), os.fsync(os.open('.', 0))",
+    )
+    assert "kept" not in trial.cut()
+    assert files_in(trial.data) == dict(zip(names, (b"", b"", b"1", b"2", b"2"), strict=True))
 
 
 def test_synced_data_behind_a_hole_outlives_an_unsynced_write_that_fills_the_hole(trial: Trial) -> None:
@@ -149,7 +164,13 @@ def writes(tmp_path: Path) -> UnsyncedWrites:
 
 
 @pytest.mark.parametrize(
-    ("elapsed", "left"), [((), b"old"), (("COMMIT_S",), b"new"), (("COMMIT_S", "WRITEBACK_S"), b"newer")]
+    ("elapsed", "left"),
+    [
+        ((), b"old"),
+        (("COMMIT_S",), b""),
+        (("COMMIT_S", "FLUSH_S"), b"new"),
+        (("COMMIT_S", "WRITEBACK_S"), b"new"),
+    ],
 )
 def test_what_the_kernel_has_written_by_itself_stays(
     writes: UnsyncedWrites, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, elapsed: tuple[str, ...], left: bytes
@@ -161,10 +182,42 @@ def test_what_the_kernel_has_written_by_itself_stays(
     writes.sync(str(log))
     new.write_text("new")
     writes.rename(str(new), str(log))
-    new.rename(log).write_text("newer")
+    new.rename(log)
     writes.tick()
+    log.write_text("newer")
     writes.lose()
     assert log.read_bytes() == left
+
+
+@pytest.mark.parametrize(("is_closed", "left"), [(True, b"newer"), (False, b"")])
+def test_ext4_starts_to_write_a_truncated_file_when_it_is_closed(
+    writes: UnsyncedWrites, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_closed: bool, left: bytes
+) -> None:
+    monkeypatch.setattr(unsynced, "FLUSH_S", 0)
+    term = tmp_path / "term"
+    term.write_text("old")
+    writes.sync(str(term))
+    writes.truncate(str(term), 0)
+    with term.open("wb", buffering=0) as file:
+        file.write(b"newer")
+        if is_closed:
+            file.close()
+        writes.commit()
+        writes.tick()
+    writes.lose()
+    assert term.read_bytes() == left
+
+
+def test_a_truncation_that_never_happens_takes_nothing(writes: UnsyncedWrites, tmp_path: Path) -> None:
+    term = tmp_path / "term"
+    term.write_text("old")
+    writes.sync(str(term))
+    writes.truncate(str(term), 0)
+    writes.restart()
+    with term.open("a") as file:
+        file.write(" and unsynced")
+    writes.lose()
+    assert term.read_text() == "old"
 
 
 @pytest.mark.parametrize("limits", [{}, {"FILE_BYTES_MAX": 1 << 16}, {"BURST_S": 0, "CPU_SHARE": 1e-9}], ids=str)
