@@ -5,7 +5,8 @@ and calls `done` with the evidence once the fault is in effect.  A kind names it
 and several kinds may share one.  The rules are the injector's:
 
 1.  Where two faults overlap, their common effect is undone when the last of them ends.
-2.  A host that dies (`HostKill`) is cut off before its server exits, so no peer gets a reset.
+2.  A host that dies (`HostKill`) is cut off before its server exits, and forgets its connections, so no peer
+    hears of their end.
 3.  A server that is started during a pause starts when the pause ends, unless another fault has it down by then.
 4.  A graceful stop kills a server that is suspended.
 
@@ -173,7 +174,7 @@ class HostKill(Kill):
         self._isolate(host, +1)
         host.loses_power = True
         if host.process is None:
-            host.cut_power(self.world.now)
+            self.world.cut_power(host)
         super().inject(resolved, host, done)
 
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:

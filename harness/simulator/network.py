@@ -17,6 +17,8 @@ overtakes the one before it on its pipe.  The rules, as in TCP over a network th
     complete message, and closes one on which no message arrived in time.
 6.  What arrives for an end that was closed is answered with a reset.
 7.  Each dial looks its peer's name up.  A failed lookup ends it at once; silence or a stale address, at its deadline.
+8.  The kernel of a killed server closes its connections.  A host that dies closes nothing: its peers learn of that only
+    when they send something, and the host is back to answer with a reset.
 """
 
 from __future__ import annotations
@@ -391,6 +393,17 @@ class Network:
                 for _ in range(rng.randint(1, len(pipe.queue))):
                     pipe.queue.pop()
             self.close(pipe, FIN if intact else RESET)
+
+    def forget_connections(self, host: str) -> None:
+        """The host has died, and with it all that its kernel still had to send, such as the FINs of `abandon`."""
+        outgoing = [path for (source, _), path in self.paths.items() if source == host]
+        for link in list(self._links):
+            for pipe in (link.dialer, link.acceptor):
+                if pipe.path in outgoing:
+                    pipe.queue.clear()
+                    pipe.since = 0  # its user timeout has died, too
+                    if not pipe.other.open and not pipe.other.queue:
+                        self.kill(link)
 
     # ---- background noise ------------------------------------------------------------------------------------------
 

@@ -167,6 +167,11 @@ class World(Topology):
         host.events += 1
         self.report(host.name, f, value)
 
+    def cut_power(self, host: SimulatedHost) -> None:
+        """The host, whose server is already dead, loses its connections and its unsynced writes."""
+        self.network.forget_connections(host.name)
+        host.cut_power(self.now)
+
     def die(self, process: SimulatedProcess, value: dict[str, Any]) -> None:
         """End the process. Effects that it has not performed are lost."""
         if not process.alive:
@@ -180,7 +185,7 @@ class World(Topology):
         self.stopped_serving(process)
         self.network.abandon(process, self.random)
         if host.loses_power:
-            host.cut_power(self.now)
+            self.cut_power(host)
         self.emit(host, "stopped", {**value, "pid": 100 + host.starts})
         epochs = host.disk.epochs
         self.emit(host, "stored", {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]})

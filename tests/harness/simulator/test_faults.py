@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from onethrone.harness.simulator.clock import MS
+from onethrone.harness.simulator.topology import LinkEnd
 from onethrone.nemesis.faults import Fault
 from onethrone.node.agent.storage import CURRENT
 from onethrone.node.protocol.events import StepDown
@@ -42,6 +45,23 @@ def test_what_waits_for_a_slow_link_arrives_soon_after_the_link_is_fast_again() 
     assert packet not in ensemble.deliveries(since, leader, follower), "5 kB take 25 s"
     ensemble.run(0.3)
     assert ensemble.deliveries(since, leader, follower).count(packet) == 5
+
+
+@pytest.mark.parametrize(("kind", "closes"), [("kill", True), ("host-kill", False), ("power-cut", False)])
+def test_only_a_host_that_lives_on_closes_the_connections_of_its_dead_server(kind: str, closes: bool) -> None:
+    ensemble = Ensemble()
+    leader = ensemble.settle()
+    follower = next(name for name in ensemble.world.hosts if name != leader)
+    _, to_leader = ensemble.connection(follower, leader)
+    since = ensemble.world.now
+    ensemble.run_faults(Fault("f1", kind, 1.0, 0.05, "leader"))
+    ensemble.until(lambda: ensemble.is_over("f1"))
+    ensemble.run(0.3)  # long enough for a retransmission, and too short for the follower's timeout
+    ends = [message for message in ensemble.deliveries(since, leader, follower) if isinstance(message, LinkEnd)]
+    assert (bool(ends), to_leader.open) == (closes, not closes)
+    ensemble.world.network.send(to_leader, QuorumPacket(PING, 0, b""))
+    ensemble.run(0.05)
+    assert not to_leader.open, "the host answers with a reset"
 
 
 def test_a_fault_of_links_says_how_many_packets_it_hit() -> None:
