@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.formatting import count
 from onethrone.nemesis.kinds.backends import NFT
 from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
@@ -21,3 +25,14 @@ class HostKill(OnServers):
     drawn = Draw.ALWAYS
     simulation = "HostKill"
     synonyms = ("reboot",)
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_connections_left(evidence)
+
+
+def describe_connections_left(evidence: Mapping[str, Any]) -> str:
+    """A note for the report if the host's kernel could not forget its old connections; otherwise empty."""
+    if "connections_left" not in evidence:
+        return ""
+    connections = count(evidence["connections_left"], "old connection")
+    return f"unlike a rebooted machine, it may still close {connections}, because its kernel cannot drop them"

@@ -7,6 +7,7 @@ from typing import Any
 
 from onethrone.nemesis.formatting import count
 from onethrone.nemesis.kinds.backends import POWER, SNAPSHOTS
+from onethrone.nemesis.kinds.host_kill import describe_connections_left
 from onethrone.nemesis.kinds.interface import POWER_COMMAND, Draw, FaultTemplate, OnServers
 
 
@@ -36,6 +37,9 @@ class PowerCut(OnServers):
             lost_bytes = 0
         loss = f" that takes {count(lost_bytes, 'unsynced byte')}" if begins and lost_bytes else ""
         return super().describe(begins, hosts, value) + loss
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_connections_left(evidence)
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         if "unmodeled" in evidence:

@@ -18,6 +18,8 @@ The rules:
 4.  Faults name hosts by their home addresses (`nemesis.injector.network.addresses`).  What comes from a host that has
     moved is matched by its MAC, so no cut ever depends on an address that is out of date.  What goes there is matched
     by the address in the book.
+5.  An isolated host stands for a dead machine.  Before it is reachable again, its kernel forgets the connections that
+    were closed in the meantime (`nemesis.injector.network.connections`).
 
 `nft -i` is kept running: a change and the reading back cost 0.5 ms in it, and 5 to 15 ms in two new processes
 (measured on two cores; a script for `nft -f -` that ends with `list` shows the table as it was before).
@@ -41,12 +43,10 @@ from typing import Any, NamedTuple
 from onethrone.nemesis.injector import TABLE
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
-from onethrone.nemesis.injector.network import delay_line, packet_queues
+from onethrone.nemesis.injector.network import connections, delay_line, packet_queues
 from onethrone.nemesis.injector.network.addresses import mac_of
 
 Link = dict[str, Any]
-ABORT_S = 2.0
-"""Maximum seconds that aborting the connections of a refused link may take."""
 
 FAULT_ID = re.compile(r"[A-Za-z0-9_]{1,64}\Z")
 
@@ -258,6 +258,8 @@ class Rules:
             if fault_id not in self.faults:
                 return {"rules": 0}
             counters = self._packets(self.nft.run(*self._listing())).get(fault_id, {})
+            if self.faults[fault_id].isolate:
+                counters.update(self._forget_closed_connections())
             del self.faults[fault_id]
         else:
             self.faults[fault_id] = fault
@@ -273,12 +275,17 @@ class Rules:
 
     def heal(self) -> None:
         """Undo all faults.  Raises Refused if the table is still there, and the faults with it."""
+        if any(fault.isolate for fault in self.faults.values()):
+            self._forget_closed_connections()
         before, self.faults = self.faults, {}
         try:
             self._replace(None)
         except Refused:
             self.faults = before
             raise
+
+    def _forget_closed_connections(self) -> dict[str, int]:
+        return connections.forget_closed(spared_ports={path.port for path in self.control})
 
     def refresh(self) -> None:
         """After the control path has changed."""
@@ -533,15 +540,11 @@ def abort_refused(links: dict[str, Link], control: list[ControlPath], port: int 
     """Abort the connections that exist on links that refuse, except for the control path.
 
     A client that awaits an answer sends nothing, so no rule can reset it, and it would hang as in a partition.  It
-    still does on a kernel without CONFIG_INET_DIAG_DESTROY, or on a host without `ss`.
+    still does on a kernel without CONFIG_INET_DIAG_DESTROY.
     """
-    peers = " or ".join("dst [%s]" % address for address, link in links.items() if link.get("refuse"))
+    peers = {ipaddress.ip_address(address) for address, link in links.items() if link.get("refuse")}
     if peers:
-        spared = "".join(" and sport != :%d" % path.port for path in control)
-        spared += " and ( sport = :%d or dport = :%d )" % (port, port) if port else ""
-        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-            command = ["ss", "--kill", "--tcp", "--numeric", "( %s )%s" % (peers, spared)]
-            subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=ABORT_S, check=False)
+        connections.abort_to(peers, port, spared_ports={path.port for path in control})
 
 
 def _share(percent: float) -> str:
