@@ -42,6 +42,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.facts.clients import BUILT_IN
 from onethrone.checker.facts.faults import Fault
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
@@ -278,6 +279,8 @@ class Timeline:
         self._logged_versions: set[str] = set()
         self._starts: dict[str, Op] = {}
         self._window_ns = window_ns
+        self._acknowledged: dict[int, int] = {}
+        """The time of each acknowledged write, by the index of its op.  A timeline with a window keeps none."""
 
     @classmethod
     def of(cls, ops: Iterable[Op], group: str | None = None) -> Timeline:
@@ -408,10 +411,20 @@ class Timeline:
         """The end of a leadership or a fault; for one that lasts, the end of the timeline."""
         return self.now if span.until is None else span.until
 
+    def acknowledged_at(self, ops: Iterable[int]) -> list[int]:
+        """The times of those of these ops that acknowledge a write of a built-in workload."""
+        return [self._acknowledged[op] for op in ops if op in self._acknowledged]
+
+    def has_acknowledged_between(self, since: int, until: int) -> bool:
+        """Whether a write of a built-in workload was acknowledged between these times."""
+        return any(since <= time <= until for time in self._acknowledged.values())
+
     def feed(self, op: Op) -> list[Event]:
         """Applies the next op, which has the plain value of the file, and returns what it changed."""
         self.now = max(self.now, op.time)
         if isinstance(op.process, int):
+            if op.type == "ok" and BUILT_IN.get(op.f) == "write" and self._window_ns is None:
+                self._acknowledged[op.index] = op.time
             return []
         fields = op.value if isinstance(op.value, dict) else {}
         try:

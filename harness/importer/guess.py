@@ -5,12 +5,13 @@ leader while the others kept theirs.  Each absence becomes one fault on a server
 
     its own log shows                                    fault
     a full disk, a failing one, or a slow sync           disk-full, disk-failing, disk-slow
-    that its store was slow, or refused it               slow-store, refuse
+    that its store was slow, refused it or failed        slow-store, refuse
     that it was removed as a member                      remove-member
     a shutdown, and perhaps a start                      stop
     a start with no shutdown before it                   kill; wipe if it started without its data
     a handover                                           step-down
     a stall, or silence for most of its absence          pause
+    a silence, and then that its lock was gone           pause
     that it ran, without its peers, for most of it       partition
     nothing, and the others' connections were closed     kill
     nothing, and the others timed out                    partition, though a pause or a dead host looks the same
@@ -24,6 +25,7 @@ The rules:
     A fault that only a timeout reveals lasts longer than that timeout, and than the retries that the log shows.
 4.  No evidence, no fault.  A leader that resigned, or fell to something that we cannot inject, gets none.
     Nor does an address that never answered, and was then taken out of the configuration.
+5.  The schedule has to run.  If our set-up of the system cannot have a fault, the nearest one stands in for it.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ import re
 import textwrap
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -56,6 +58,7 @@ from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, HINT_KINDS, STORES
 from onethrone.harness.systems.logs.log_parsing import failure_kind, printable, shorten
+from onethrone.nemesis.faults import conflicts
 
 FAULTS_MAX = 12
 EVENTS_MAX = 200_000
@@ -87,6 +90,8 @@ _LEASE_FAULTS = {
     "peer-timeout": "partition",
     "peer-lost": "partition",
 }
+_STAND_INS = {"dns": "refuse", "remove-member": "stop", "step-down": "stop", "wipe": "kill"}
+"""The faults that not every run can have, each with the nearest one that all can."""
 _NO_FAULT = ""
 """The kind of an absence that explains others, and that no fault can repeat."""
 _DNS_ANSWERS = {"timeout": "i/o timeout", "servfail": "server misbehaving|Temporary failure"}
@@ -129,6 +134,8 @@ class Absence:
     least_s: float = 1.0
     """The minimum length of the fault, however short the logs make it look."""
     params: dict[str, Any] = field(default_factory=dict)
+    stands_in_for: str = ""
+    """The fault that the logs suggest, if the plan cannot inject that."""
 
     @property
     def end_s(self) -> float:
@@ -151,7 +158,12 @@ def write(folder: Path, incident: Incident) -> None:
     absences = _Logs(run, history, incident).absences()
     if not absences:
         return
-    plan, remark = _plan(run, {absence.kind for absence in absences})
+    plan, remark = _plan(run)
+    if plan is not None:
+        impossible = _impossible_kinds(plan)
+        if conflicts({absence.kind for absence in absences}):
+            impossible.add("wipe")  # it needs a disk that works, so no run has it beside a disk fault
+        absences = _with_stand_ins(absences, impossible, incident.gaps)
     detect_s = _detect_s(plan.system if plan else run.system)
     for absence in absences:
         if absence.kind in _TIMED_OUT and absence.moved_the_lead:
@@ -201,7 +213,7 @@ class _Logs:
                 self._add(op.process, op.f, op.time / 1e9, op.value or {})
 
     def _add(self, host: str, f: str, at_s: float, value: dict[str, Any]) -> None:
-        if f == "symptom" and value["kind"] not in ("led-before", "primary-seen", *HINT_KINDS):
+        if f == "symptom" and value["kind"] not in ("led-before", "primary-seen", "silence", *HINT_KINDS):
             line, peer = value.get("line", ""), value.get("peer") or ""
             if value["kind"] == "removed":
                 self._about.get(peer or value.get("peer_name", host), []).append(
@@ -299,7 +311,9 @@ class _Logs:
             kind = _LEASE_FAULTS.get(failure_kind(clue.line), _NO_FAULT) if gap.cause == "store-lost" else _NO_FAULT
             others = ["refuse", "slow-store"] if kind == "partition" else []
             kind, others = ("slow-store", ["partition"]) if gap.cause == "store-slow" else (kind, others)
-            if gap.cause in ("store-slow", "store-lost", "bad-certificate"):
+            if gap.cause == "store-error":
+                kind = "refuse"  # requests fail at once, as they did in the incident
+            if gap.cause in ("store-slow", "store-error", "store-lost", "bad-certificate"):
                 since_s, victim = min(gap.since, clue.time) / 1e9, gap.old_leader or host
                 failures = [e for e in own if e.kind.startswith("store-") and e.at_s <= gap.since / 1e9]
                 retried_s = min(RETRY_MAX_S, gap.since / 1e9 - _periods(failures)[-1][0].at_s) if failures else 0
@@ -397,6 +411,8 @@ class _Logs:
             )
         if gap.cause == "transferred":
             return Absence(host, since_s, since_s + 1, "step-down", "handed the lead over")
+        if gap.clues and gap.clues[0].kind in ("silence", "lock-lost"):
+            return _without_its_lock(gap)
         if gap.cause == "deposed" and not gap.began_earlier:
             evidence = f"deposed {host} with a higher epoch, as a follower does that was cut off"
             return Absence("Another server", since_s - 1, since_s, "partition", evidence, ("pause",), is_doubtful=True)
@@ -520,6 +536,18 @@ class _Logs:
         return self._has_followers and not any(gap.since / 1e9 - NEAR_S <= at_s <= gap.until / 1e9 for gap in gaps)
 
 
+def _without_its_lock(gap: Gap) -> Absence:
+    """The absence of a leader that found its lock gone.  Only a silence before that suggests a fault."""
+    silence = gap.clues[0]
+    if silence.kind != "silence":
+        return Absence(silence.host, gap.since / 1e9, gap.until / 1e9, _NO_FAULT, "lost its lock")
+    length_s, until_s = silence.duration_s or 0, silence.time / 1e9
+    evidence = f"logged nothing for {durations.text(length_s)}, and then had lost its lock"
+    absence = Absence(silence.host, until_s - length_s, until_s, "pause", evidence, ("cpu-throttle",), led=True)
+    absence.moved_the_lead = gap.new_leader != silence.host
+    return absence
+
+
 def _paused_or_cut_off(
     host: str, since_s: float, awake_s: float, back_s: float | None, alone_until_s: float
 ) -> Absence:
@@ -629,6 +657,9 @@ def _explanation(absence: Absence) -> str:
         text += f" It was away for {durations.text(absence.end_s - absence.since_s)}."
     if absence.alternatives:
         text += f" The logs cannot tell this fault from {' or '.join(absence.alternatives)}."
+    if absence.stands_in_for:
+        text += f' The logs suggest kind = "{absence.stands_in_for}", which this plan cannot inject.'
+        text += " This is the nearest fault that it can."
     return text
 
 
@@ -640,15 +671,43 @@ def _duration(length_s: float) -> str:
     return f"{round(length_s, 1):g}s"
 
 
-def _impossible(plan: Plan, kinds: set[str]) -> set[str]:
-    """The kinds of fault that need names or changing members, if the plan's system has none."""
+def _impossible_kinds(plan: Plan) -> set[str]:
+    """Those of `_STAND_INS` that the plan's system cannot have."""
     if registry.create(plan.system, None, Ensemble({})).profile().features.many_leaders:
-        return kinds & {"remove-member"}  # and NATS, given hosts, would fetch its release
+        return {"remove-member"}  # and NATS, given hosts, would fetch its release
     server = system_of(plan).server(host_names(plan)[0])
-    return kinds & {kind for kind, can in (("dns", server.hostname), ("remove-member", server.membership)) if not can}
+    abilities = {"dns": server.hostname, "remove-member": server.membership, "step-down": server.step_down}
+    return {kind for kind, is_able in abilities.items() if not is_able} | (
+        _STAND_INS.keys() & server.unsupported_faults
+    )
 
 
-def _plan(run: RunOp, kinds: set[str]) -> tuple[Plan | None, str]:
+def _with_stand_ins(absences: list[Absence], impossible: set[str], gaps: Sequence[Gap]) -> list[Absence]:
+    """The absences, with the nearest possible fault in place of each impossible one (rule 5)."""
+    possible = []
+    for absence in absences:
+        if absence.kind not in impossible:
+            possible.append(absence)
+            continue
+        stand_in = replace(absence, kind=_STAND_INS[absence.kind], params={}, stands_in_for=absence.kind)
+        if absence.kind == "dns":
+            overlapping = [
+                other
+                for other in absences
+                if other.kind != "dns" and other.since_s <= absence.end_s and absence.since_s <= other.end_s
+            ]
+            if overlapping:  # the name went away with its server, whose own fault is enough
+                overlapping[0].stands_in_for = overlapping[0].stands_in_for or "dns"
+                continue
+            stand_in.led = stand_in.moved_the_lead = any(
+                gap.cause == "unresolved" and absence.since_s - NOTICE_S <= gap.since / 1e9 <= absence.end_s + NOTICE_S
+                for gap in gaps
+            )
+        possible.append(stand_in)
+    return possible
+
+
+def _plan(run: RunOp) -> tuple[Plan | None, str]:
     """The plan, if a run can start the system, and what the user should know about it."""
     assert run.imported is not None
     title, system, version = run.imported.title, run.imported.run_as, run.imported.version
@@ -658,8 +717,6 @@ def _plan(run: RunOp, kinds: set[str]) -> tuple[Plan | None, str]:
         return None, f"Onethrone cannot start {title} by name: run this with --hosts and a --system file of your own."
     hosts = HostsPlan(make=f"lab:{min(max(3, len(run.voters) | 1), SERVERS_MAX)}")
     plan = Plan(system=system, hosts=hosts, nemesis=NemesisPlan(schedule=GUESS_NAME))
-    if impossible := " or ".join(sorted(_impossible(plan, kinds))):
-        return None, f"Onethrone's {title} cannot have {impossible}: run this with a --system file of your own."
     remark = "plan.toml has Onethrone's settings for the system, such as its timeouts: put in your own."
     if not version:
         return plan, f"The logs name no release. {remark}"

@@ -14,6 +14,7 @@ The rules:
 6.  A writer that is named by its address may have another one after a start, as a pod does.  It is the same server.
 7.  If a server loses its role or its leader, the last warnings before that which no reader understood are kept.
     So are the first ones while it has no leader.
+8.  If a server loses its leader, and at once sees that leader at work, the loss is taken back.  Only a lock was free.
 
 Example: in `cat zk1.log zk2.log`, the time goes back where the second file begins.  Its first lines name nobody, so
 they wait until "Starting quorum peer, myid=2".
@@ -39,7 +40,16 @@ from onethrone.harness.importer.dates import DISORDER_NS, Calendar
 from onethrone.harness.importer.signs_of_life import SignsOfLife
 from onethrone.harness.importer.source_file import SourceFile
 from onethrone.harness.importer.sources import Log
-from onethrone.harness.systems.logs.log_formats import PRIMARY_KINDS, LogFormat, Record, ServerNames, Symptom, Timestamp
+from onethrone.harness.systems.logs.log_formats import (
+    PRIMARY_KINDS,
+    SEEN_AT_WORK,
+    SEEN_S,
+    LogFormat,
+    Record,
+    ServerNames,
+    Symptom,
+    Timestamp,
+)
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, printable, trouble_in, without_numbers
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 from onethrone.harness.systems.reports import (
@@ -185,6 +195,8 @@ class LogPart:
         self._promotion: StateReport | None = None
         """The report of that win, while the promotion lasts.  The next `contact` completes it."""
         self._state: StateReport | None = None
+        self._loss: tuple[PendingOp, StateReport | None] | None = None
+        """Its last state and the report before that, if it lost its leader with that state (rule 8)."""
         self._warnings: deque[tuple[int, str, str]] = deque(maxlen=WARNINGS_MAX)
         """The time, the message and the line of each."""
         self._gap_warnings: set[str] = set()
@@ -279,11 +291,17 @@ class LogPart:
         line = text.replace("\n", " ").encode(errors="replace") + b"\n"
         self._lines.append(line)
         self.size += len(line)
-        if len(self._lines) >= BUFFER_MAX:
+        # An event that is in its file cannot be taken back.
+        if len(self._lines) >= (10 * BUFFER_MAX if self._has_just_lost_its_leader() else BUFFER_MAX):
             self.flush()
 
+    def _has_just_lost_its_leader(self) -> bool:
+        return self._loss is not None and 0 <= self.last - self._loss[0].at <= SEEN_S * SECOND_NS
+
     def _take(self, report: ServerReport | Symptom | ServerNames, at: HostTime, is_doubtful: bool) -> None:
-        if isinstance(report, StateReport):
+        if isinstance(report, StateReport) and SEEN_AT_WORK in report.extra:
+            self._take_sighting(report, at, is_doubtful)
+        elif isinstance(report, StateReport):
             self._take_state(report, at, is_doubtful)
         elif isinstance(report, ServerNames):
             self._take_names(report, is_doubtful)
@@ -299,7 +317,7 @@ class LogPart:
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", value)
             self._bursts.clear()
             self._warnings.clear()
-            self._promotion = self._state = None
+            self._promotion = self._state = self._loss = None
         elif isinstance(report, ReportedError):
             value = {"signature": report.signature, "line": report.line}
             self._add_or_count((report.signature,), report.at or at, at, "complaint", value)
@@ -340,6 +358,20 @@ class LogPart:
         if report.cluster and (report.is_self or not self.cluster):
             self.cluster = printable(report.cluster)
 
+    def _take_sighting(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
+        """Takes a state whose leader the server has just seen at work (rule 8)."""
+        if self._loss is not None and self._has_just_lost_its_leader():
+            event, before = self._loss
+            if before is None or (before.role, before.leader) == (report.role, report.leader):
+                self._events.remove(event)
+                self.state_times.pop()
+                self._state, self._loss = before, None
+                if before is not None:
+                    self._signs.report(before, self.last)
+                    return
+        extra = {key: value for key, value in report.extra.items() if key != SEEN_AT_WORK}
+        self._take_state(replace(report, extra=extra), at, is_doubtful)
+
     def _take_state(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
         for name in (
             report.leader,
@@ -359,11 +391,12 @@ class LogPart:
         if (echo := self._bursts.get(("unclear", None, None, None, None))) and self.last - echo.at <= ECHO_NS:
             self._events.remove(echo)
         self._add_warnings(report, at)
-        self._state, self._promotion = report, None
+        before, self._state, self._promotion = self._state, report, None
         self.has_taken_part |= report.role == "FOLLOWING" or (report.role == "LEADING" and report.epoch is not None)
         event = self._add(report.at, at, "state", value | self._signs.report(report, self.last))
         event.is_doubtful, self.is_starting = is_doubtful, False
         self._win = event if report.established else None
+        self._loss = (event, before) if report.role == "LOOKING" else None
         self.doubtful += is_doubtful
         self.state_times.append(event.at)
         self._bursts.clear()
@@ -413,7 +446,7 @@ class LogPart:
         with self.lines_path.open("ab") as lines, self.spool.open("ab") as events:
             lines.write(b"".join(self._lines))
             events.write(_encoder.encode_lines(self._events))
-        self._lines, self._events, self._bursts, self._win = [], [], {}, None
+        self._lines, self._events, self._bursts, self._win, self._loss = [], [], {}, None, None
 
     def events(self) -> Iterator[PendingOp]:
         """Its events in the order of its lines, after `flush`.  No file stays open between two of them."""

@@ -18,8 +18,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from onethrone.checker.history import read
 from onethrone.checker.history.custom import PREFIX, is_custom
 from onethrone.checker.results import Violation
@@ -79,18 +77,16 @@ class KnownFinding(NamedTuple):
 
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     """The finding that a run resembles, if any."""
-    finding = findings.match(verdict, timeline)
-    if finding is None:
+    match = findings.match(verdict, timeline)
+    if match is None:
         return None
+    finding, violation = match
     fixed_in = finding.fix_for(finding.version_in(timeline))
-    known = KnownFinding(finding.title, fixed_in, finding.url, finding.page, verdict.valid is False, finding.unless)
-    if timeline.lease is None or not verdict.broken:
+    known = KnownFinding(finding.title, fixed_in, finding.url, finding.page, violation is not None, finding.unless)
+    if violation is None or violation.promise == verdict.worst_first[0].promise:
         return known
-    # One library may have several bugs, and a fix for this one need not end the overlap.
-    alone = {result.name: replace(verdict, results=[result]) for result in verdict.results}
-    promises = list(dict.fromkeys(violation.promise for violation in verdict.worst_first))
-    shown_in = next((promise for promise in promises if finding.shows(alone[promise], timeline)), promises[0])
-    return known if shown_in == promises[0] else known._replace(other_promise=shown_in)
+    # A system may have several bugs, and the fix for this one need not end the worst violation.
+    return known._replace(other_promise=violation.promise)
 
 
 def where_to_run(path: Path) -> str:
@@ -193,8 +189,10 @@ def _after_failure(
 
 def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
     """The release that fixes the known bug which a run resembles; empty if we know of none, or cannot fetch it."""
-    finding = findings.match(verdict, timeline) if _has_releases(verdict, timeline) else None
-    return finding.fix_for(timeline.version) if finding and finding.version_in(timeline) == timeline.version else ""
+    match = findings.match(verdict, timeline) if _has_releases(verdict, timeline) else None
+    if match is None or match.finding.version_in(timeline) != timeline.version:
+        return ""
+    return match.finding.fix_for(timeline.version)
 
 
 def _has_releases(verdict: Verdict, timeline: Timeline) -> bool:

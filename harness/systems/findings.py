@@ -1,11 +1,10 @@
 """The bugs of docs/findings.md, and how to recognize each of them in a run.
 
-A run matches a finding if it tested that system, in a release that is not known to have the fix, and shows the
-finding's symptom.  A symptom is more than a broken promise: lost writes alone may be any bug.  Even so, a match is a
-resemblance and no proof, and reports say so.
+A run matches a finding if it tested that system, in a release that may have the bug, and the bug's signature explains
+the worst violation of a broken promise (`finding_signatures`).  Lost writes alone may be any bug.  A few bugs break no
+promise, and show only in the errors that the servers log.  Even a match is no proof, and reports say so.
 
-With a lease, the bug is in a library of the candidates.  Nearly every such bug ends in an overlap, so the symptom also
-says which fault came before it, and when the old candidate stopped.
+With a lease, the bug is in a library of the candidates, or in their store.
 
 >>> [finding.fixed_in for finding in FINDINGS if finding.system == "pysyncobj"]
 [('0.3.16',), ('0.3.8',), ()]
@@ -14,21 +13,14 @@ says which fault came before it, and when the old candidate stopped.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
-from itertools import pairwise
+from collections.abc import Callable
 from typing import NamedTuple
 
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.common.transitions import Transition
-
-LONG_PARTITION_NS = 10 * 10**9
-"""After this long without an answer, TCP's next retry may be as far away again."""
-JUST_AFTER_NS = 3 * 10**9
-"""Maximum time between the end of a partition and the start of a wait that is put down to it."""
-SLACK_NS = 10**9
-"""A candidate whose last act is this close to a moment still acted then."""
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.systems import finding_signatures as signatures
+from onethrone.harness.systems.finding_signatures import Run
 
 
 class Finding(NamedTuple):
@@ -38,8 +30,8 @@ class Finding(NamedTuple):
     """The system under test; with a lease, the candidates' library, or their store as in `etcd-server`."""
     title: str
     """Its heading in docs/findings.md."""
-    shows: Callable[[Verdict, Timeline], bool]
-    """Whether a run has its symptom."""
+    explains: Callable[[Violation, Run], bool] | None
+    """Whether a violation has its signature.  None if it is not known to break a promise."""
     fixed_in: tuple[str, ...] = ()
     """The first release with the fix on each branch, oldest first.  Empty if we know of none."""
     url: str = ""
@@ -50,6 +42,10 @@ class Finding(NamedTuple):
     """A mistake in the user's program that has the same symptom."""
     since: str = ""
     """The first release with the bug; empty if we know of none without it."""
+    not_seen_from: str = ""
+    """The first release in which we could not reproduce it, if we know of no fix.  It is not recognized from there."""
+    in_errors: Callable[[Run], bool] | None = None
+    """Whether it shows in the errors of a run that broke no promise."""
 
     def version_in(self, timeline: Timeline) -> str:
         """The release of the system or library that a run tested; empty if that is not known."""
@@ -67,12 +63,14 @@ class Finding(NamedTuple):
 
     def affects(self, version: str) -> bool:
         """Whether this release may have the bug.  An unknown version is empty."""
+        if self.not_seen_from and _numbers(version) >= _numbers(self.not_seen_from):
+            return False
         return not (self.is_fixed(version) or () < _numbers(version) < _numbers(self.since))
 
     def is_fixed(self, version: str) -> bool:
         """Whether this release is known to have the fix.  An unknown version is empty.
 
-        >>> finding = Finding("nats", "", lambda *run: True, ("2.11.12", "2.12.4"))
+        >>> finding = Finding("nats", "", None, ("2.11.12", "2.12.4"))
         >>> [finding.is_fixed(version) for version in ("2.9.10", "2.11.13", "2.12.3", "2.13.0", "")]
         [False, True, False, True, False]
         """
@@ -80,13 +78,32 @@ class Finding(NamedTuple):
         return any(release >= fix and (release[:2] == fix[:2] or fix == fixes[-1]) for fix in fixes)
 
 
-def match(verdict: Verdict, timeline: Timeline) -> Finding | None:
-    """The worst finding that a run resembles."""
+class Match(NamedTuple):
+    """A known bug in a run."""
+
+    finding: Finding
+    violation: Violation | None
+    """The violation that it explains; None if it shows only in the errors that the servers logged."""
+
+
+def match(verdict: Verdict, timeline: Timeline) -> Match | None:
+    """The known bug that explains the worst violation, or else that of another broken promise."""
     tested = {("", verdict.run.get("system"))}
     if timeline.run and timeline.run.lease:
         tested = {(timeline.run.lease.store, library) for library in _libraries(timeline)}
-    possible = (finding for finding in FINDINGS if (finding.store, finding.system) in tested)
-    return next((f for f in possible if f.affects(f.version_in(timeline)) and f.shows(verdict, timeline)), None)
+    of_system = [finding for finding in FINDINGS if (finding.store, finding.system) in tested]
+    possible = [finding for finding in of_system if finding.affects(finding.version_in(timeline))]
+    run = Run(verdict, timeline)
+    worst_by_promise: dict[str, Violation] = {}
+    for violation in verdict.worst_first:
+        worst_by_promise.setdefault(violation.promise, violation)
+    for violation in worst_by_promise.values():
+        for finding in possible:
+            if finding.explains and finding.explains(violation, run):
+                return Match(finding, violation)
+    if verdict.valid is False:
+        return None  # naming a bug that explains no violation would make the failure look known
+    return next((Match(finding, None) for finding in possible if finding.in_errors and finding.in_errors(run)), None)
 
 
 def _libraries(timeline: Timeline) -> dict[str, str]:
@@ -100,227 +117,82 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(r"\d{1,9}", version)[:3])
 
 
-# ---- symptoms --------------------------------------------------------------------------------------------------------
-
-
-def _codes(verdict: Verdict) -> set[str]:
-    return {violation.code for violation in verdict.violations}
-
-
-def _forgets_term(verdict: Verdict, timeline: Timeline) -> bool:
-    return "epoch-decreased" in _codes(verdict)
-
-
-def _counts_itself(verdict: Verdict, timeline: Timeline) -> bool:
-    """A server has joined, and a majority has not elected a leader."""
-    voters = timeline.voters_at(timeline.now)
-    return "convergence" in verdict.broken and not set(voters) <= set(timeline.voters_at(0))
-
-
-def _removes_two_at_once(verdict: Verdict, timeline: Timeline) -> bool:
-    removals = (change for change in timeline.roster.changes.values() if change.step.action == "remove")
-    return "lost-write" in _codes(verdict) and any(
-        first.decided is None or second.requested < first.decided for first, second in pairwise(removals)
-    )
-
-
-def _leads_after_stuck_handover(verdict: Verdict, timeline: Timeline) -> bool:
-    """A leader took no writes, and had been asked twice to step down in one of its earlier terms."""
-    requests = [fault for fault in timeline.faults.values() if fault.kind == "step-down"]
-    return any(
-        sum(old.host in fault.hosts and old.since <= fault.since <= (old.until or 0) for fault in requests) > 1
-        for outage in verdict.violations
-        if outage.code == "not-serving"
-        for new in timeline.leaderships
-        if new.since <= outage.time <= (new.until or timeline.now)
-        for old in timeline.leaderships
-        if old.host == new.host and old.since < new.since
-    )
-
-
-def _forgets_votes(verdict: Verdict, timeline: Timeline) -> bool:
-    """Releases that write an earlier term over a later one lose votes, too, and that is another bug."""
-    return "vote-forgotten" in _codes(verdict) and not {"epoch-decreased", "epoch-not-stored"} & _codes(verdict)
-
-
-def _answers_before_storing(verdict: Verdict, timeline: Timeline) -> bool:
-    return {"vote-not-stored", "double-vote"} <= _codes(verdict)
-
-
-def _stale_follower_wins(verdict: Verdict, timeline: Timeline) -> bool:
-    return "lost-write" in _codes(verdict) and any(map(_leads_unsynchronized, timeline.transitions.values()))
-
-
-def _leads_unsynchronized(states: list[Transition]) -> bool:
-    """Whether a server led although it had begun to synchronize with a leader, and had not finished."""
-    synchronizing = False
-    for before, state in pairwise(states):
-        if before.role == "FOLLOWING" and before.phase in ("synchronization", "broadcast"):
-            synchronizing = before.phase == "synchronization"
-        if synchronizing and state.established:
-            return True
-    return False
-
-
-def _waits_after_partition(verdict: Verdict, timeline: Timeline) -> bool:
-    healed = [
-        timeline.until(fault)
-        for fault in timeline.faults.values()
-        if fault.happened and fault.links and timeline.until(fault) - fault.since >= LONG_PARTITION_NS
-    ]
-    waits = [v.since for v in verdict.violations if v.code == "no-leader" and v.since is not None]
-    return any(abs(since - time) <= JUST_AFTER_NS for since in waits for time in healed)
-
-
-def _logs_out_of_order(verdict: Verdict, timeline: Timeline) -> bool:
-    return verdict.valid is not False and any("out of order" in error.signature for error in verdict.reported_errors)
-
-
-def _cuts_off(fault: InjectedFault, host: str, timeline: Timeline) -> bool:
-    """Whether a fault keeps a candidate from talking to every server of the store."""
-    cut = all(host in fault.links.get(store, ()) or store in fault.links.get(host, ()) for store in timeline.voters)
-    return fault.happened and cut
-
-
-def _overlaps(verdict: Verdict, timeline: Timeline) -> Iterator[tuple[Violation, InjectedFault, int]]:
-    """Each overlap with the last fault that cut its older candidate off, and that leadership's last act."""
-    for overlap in verdict.violations:
-        older = next((host for host in overlap.servers if host != overlap.leader), "")
-        since = overlap.since or 0
-        leaderships = [leadership for leadership in timeline.lease_leaderships.of(older) if leadership.since <= since]
-        if overlap.code != "overlap" or overlap.excuse or not leaderships:
-            continue
-        during = (fault for fault in timeline.faults.values() if leaderships[-1].since <= fault.since <= since)
-        cuts = [fault for fault in during if _cuts_off(fault, older, timeline)]
-        if cuts:
-            yield overlap, max(cuts, key=lambda fault: fault.since), leaderships[-1].until
-
-
-def _is_unaware(overlap: Violation, cut: InjectedFault, last_act: int) -> bool:
-    """Whether the overlap began during a silent cut, and lasted until its end."""
-    healed = cut.stop_requested
-    return cut.kind == "partition" and healed is not None and (overlap.since or 0) <= healed <= last_act + SLACK_NS
-
-
-def _acts_through_cut(verdict: Verdict, timeline: Timeline) -> bool:
-    return any(_is_unaware(*overlap) for overlap in _overlaps(verdict, timeline))
-
-
-def _stops_only_after_cut(verdict: Verdict, timeline: Timeline) -> bool:
-    """A candidate that never stops does not listen to its library at all."""
-    return any(
-        _is_unaware(overlap, cut, last_act) and last_act < timeline.shutdown - SLACK_NS
-        for overlap, cut, last_act in _overlaps(verdict, timeline)
-    )
-
-
-def _acts_after_refusal(verdict: Verdict, timeline: Timeline) -> bool:
-    return any(cut.kind == "refuse" for _, cut, _ in _overlaps(verdict, timeline))
-
-
-def _acts_after_pause(verdict: Verdict, timeline: Timeline) -> bool:
-    """An overlap that a pause excuses only in part."""
-    return any(
-        fault.since <= (overlap.since or 0) <= timeline.until(fault) + SLACK_NS
-        for overlap in verdict.violations
-        if overlap.code == "overlap" and not overlap.excuse
-        for fault in timeline.faults.values()
-        if fault.happened and not set(overlap.servers).isdisjoint(fault.affected("paused"))
-    )
-
-
-def _loses_lease_after_hang(verdict: Verdict, timeline: Timeline) -> bool:
-    """A candidate acted all through a long fault of the store's disk, then reported an error and stopped.
-
-    Nothing else may have hit anybody meanwhile.
-    """
-    faults = [fault for fault in timeline.faults.values() if fault.happened]
-    lease_ns = timeline.lease.duration_ns if timeline.lease else 0
-    return bool(verdict.reported_errors) and any(
-        leadership.since <= fault.since
-        and -SLACK_NS <= leadership.until - timeline.until(fault) <= lease_ns
-        and leadership.until < timeline.shutdown - SLACK_NS
-        and sum(f.since <= leadership.until + SLACK_NS and timeline.until(f) >= fault.since for f in faults) == 1
-        for fault in faults
-        if set(fault.affected("disk")) & set(timeline.voters) and timeline.until(fault) - fault.since > lease_ns
-        for leadership in timeline.lease_leaderships.all
-    )
-
-
-def _expired_waiter_wins(verdict: Verdict, timeline: Timeline) -> bool:
-    """Two leaderships share a token, and one of them had been cut off while it waited."""
-    return any(
-        fault.since < reuse.time
-        and _cuts_off(fault, host, timeline)
-        and not any(
-            leadership.since <= fault.since <= leadership.until for leadership in timeline.lease_leaderships.of(host)
-        )
-        for reuse in verdict.violations
-        if reuse.code == "token-reused" and len(reuse.servers) > 1
-        for host in reuse.servers
-        for fault in timeline.faults.values()
-    )
-
-
 FINDINGS = (
-    Finding("zookeeper", "A follower with a stale zxid wins, and values are lost", _stale_follower_wins),
-    Finding("zookeeper", "The election stalls after a long partition", _waits_after_partition),
+    Finding(
+        "zookeeper",
+        "A follower with a stale zxid wins, and values are lost",
+        signatures.stale_follower_wins,
+        not_seen_from="3.9.3",
+    ),
+    Finding(
+        "zookeeper", "ZooKeeper forgets its accepted epoch in a power cut", signatures.power_cut_undoes_accepted_epoch
+    ),
+    Finding("zookeeper", "The election stalls after a long partition", signatures.waits_for_tcp_retry),
     Finding(
         "zookeeper",
         "A follower writes its transaction log out of order",
-        _logs_out_of_order,
+        None,
         ("3.9.3",),
         "https://issues.apache.org/jira/browse/ZOOKEEPER-4394",
+        in_errors=signatures.logs_out_of_order,
     ),
-    Finding("etcd", "etcd 3.5 waits on dead connections after a partition", _waits_after_partition, since="3.5"),
-    Finding("nats", "NATS 2.9.10 elects two leaders in a term", _answers_before_storing, ("2.10.12",)),
+    Finding(
+        "etcd", "etcd 3.5 waits on dead connections after a partition", signatures.waits_for_tcp_retry, since="3.5"
+    ),
+    Finding("nats", "NATS 2.9.10 elects two leaders in a term", signatures.votes_before_storing, ("2.10.12",)),
     Finding(
         "nats",
         "NATS forgets votes within a term",
-        _forgets_votes,
+        signatures.clears_vote_at_step_down,
         ("2.11.12", "2.12.4"),
         "https://github.com/nats-io/nats-server/pull/7698",
     ),
-    Finding("pysyncobj", "A library forgets its term, and loses acknowledged values", _forgets_term, ("0.3.16",)),
+    Finding(
+        "pysyncobj",
+        "A library forgets its term, and loses acknowledged values",
+        signatures.forgets_term_at_restart,
+        ("0.3.16",),
+    ),
     Finding(
         "pysyncobj",
         "A server that joins counts itself twice",
-        _counts_itself,
+        signatures.joiner_counts_itself_twice,
         ("0.3.8",),
         "https://github.com/bakwc/PySyncObj/pull/131",
     ),
-    Finding("pysyncobj", "A cut-off leader removes its followers, and commits alone", _removes_two_at_once),
+    Finding("pysyncobj", "A cut-off leader removes its followers, and commits alone", signatures.removes_two_at_once),
     Finding(
         "nomad",
         "A Nomad leader refuses all writes after an interrupted handover",
-        _leads_after_stuck_handover,
+        signatures.leads_after_stuck_handover,
         url="https://github.com/hashicorp/raft/issues/696",
     ),
     Finding(
         "kubernetes",
         "A refused request ends the election, but not the work",
-        _acts_after_refusal,
+        signatures.works_on_after_refusal,
         ("36.0.3",),
         "https://github.com/kubernetes-client/python/issues/1914",
         store="kubernetes",
+        unless="your candidate keeps working after onstopped_leading",
     ),
     Finding(
         "kubernetes",
         "The Python Kubernetes client waits past its renew deadline",
-        _acts_through_cut,
+        signatures.waits_for_answer_past_deadline,
         store="kubernetes",
     ),
     Finding(
         "kazoo",
         "A busy kazoo client does not notice a lost connection",
-        _stops_only_after_cut,
+        signatures.waits_for_answer_past_deadline,
         store="zookeeper",
         unless="your candidate keeps working while its connection is SUSPENDED",
     ),
     Finding(
         "etcdctl",
         "etcd gives a lock to a waiter whose lease has expired",
-        _expired_waiter_wins,
+        signatures.expired_waiter_wins,
         ("3.5.0",),
         "https://github.com/etcd-io/etcd/issues/11456",
         store="etcd",
@@ -328,23 +200,24 @@ FINDINGS = (
     Finding(
         "kubernetes-asyncio",
         "kubernetes_asyncio also waits past its renew deadline",
-        _acts_through_cut,
+        signatures.waits_for_answer_past_deadline,
         store="kubernetes",
     ),
     Finding(
         "tooz",
         "tooz renews an etcd lock that has expired",
-        _acts_after_pause,
+        signatures.renews_expired_lock,
         store="etcd",
         unless="your candidate ignores the result of the lock's heartbeat",
     ),
     Finding(
         "etcd-server",
         "An etcd leader whose sync hangs revokes every lease",
-        _loses_lease_after_hang,
+        signatures.overlaps_after_revocation,
         ("3.4.31", "3.5.13"),
         "https://github.com/etcd-io/etcd/issues/15247",
         store="etcd",
+        in_errors=signatures.revokes_leases_after_hang,
     ),
 )
 """For each system, the worst first."""

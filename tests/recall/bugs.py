@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from onethrone.checker import history
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.systems import findings
+from onethrone.harness.systems import finding_signatures, findings
 from tests.findings import rows
 from tests.findings.rows import Run
 from tests.recall import libraries
@@ -45,7 +45,13 @@ class Bug:
 def resembles(title: str) -> Symptom:
     """The rule by which reports recognize a finding.  Unlike that of its row, it does not assume the row's schedule."""
     (finding,) = (finding for finding in findings.FINDINGS if title in finding.title)
-    return lambda run: finding.shows(run.verdict, Timeline.of(history.read(run.folder)))
+
+    def shows(run: Run) -> bool:
+        assert finding.explains is not None
+        evidence = finding_signatures.Run(run.verdict, Timeline.of(history.read(run.folder)))
+        return any(finding.explains(violation, evidence) for violation in run.verdict.violations)
+
+    return shows
 
 
 def breaks(row: str, *promises: str) -> Symptom:

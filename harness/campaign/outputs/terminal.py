@@ -80,8 +80,9 @@ def _failure(about: FailureDetails, shown: list[FailureDetails]) -> Row:
         promise = "" if fewest.case.promise == failure.damage[0].promise else f" of {fewest.case.promise}"
         causes.append(f"Smallest case{promise}: {fewest.extent}{kinds and f' ({kinds})'}.")
     if about.finding:
-        fix = about.finding.fixed_in
-        causes.append(f"It looks like a known bug{fix and f', fixed in {fix}'}.")
+        fix, promise = about.finding.fixed_in, about.finding.other_promise
+        subject = f"The violation of {promise}" if promise else "It"
+        causes.append(f"{subject} looks like a known bug{fix and f', fixed in {fix}'}.")
     return f"Failure {failure.id}", map(" ".join, (sentences, causes))
 
 

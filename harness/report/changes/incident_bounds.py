@@ -35,7 +35,7 @@ from onethrone.harness.report.changes.incident_causes import (
     closed_connections,
 )
 from onethrone.harness.report.changes.incident_file import Clue, Gap
-from onethrone.harness.systems.logs.log_formats import QUIET_NS
+from onethrone.harness.systems.logs.log_formats import QUIET_NS, STORE_KINDS
 
 CLOSE_NS = 250_000_000
 """Maximum time from the end of a process until its peers log that their connections are closed."""
@@ -116,7 +116,8 @@ def _is_back(reports: GapReports) -> bool:
     """Whether the gap's first line is a start, or ends the long silence of a leader that logs each renewal."""
     first = reports.first
     was_away = first.after_silence and first.contact_at is not None and first.host == reports.gap.old_leader
-    return first.role == "starting" or (was_away and reports.gap.cause in ("resigned", "deposed", "failed", "unknown"))
+    is_unexplained = reports.gap.cause in ("resigned", "deposed", "failed", "lock-lost", "unknown")
+    return first.role == "starting" or (was_away and is_unexplained)
 
 
 def _figure(gap: Gap) -> int | None:
@@ -257,7 +258,7 @@ def _may_hide_a_holder(gap: Gap, clues: list[Clue]) -> bool:
 
 
 def _is_about_the_store(clue: Clue) -> bool:
-    return clue.kind in ("store-denied", "store-slow", "store-lost")
+    return clue.kind in STORE_KINDS
 
 
 def _apart(start: Moment, end: Moment, imported: Imported, sign: int) -> int | None:

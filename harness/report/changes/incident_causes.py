@@ -5,10 +5,12 @@ The cause of a gap is the first of these that fits:
     stopped        the leader logged its shutdown
     crashed        the next thing in its log is a start, so it may also have been killed
     transferred    it handed the lead over
-    paused         it logged a stall that covers the gap's beginning
+    paused         it logged a stall that covers the gap's beginning, or its log is silent until it finds its lock gone
     refused        the store that holds its lease denied it access
     store-slow     that store did not answer in time
-    store-lost     it lost that store in another way
+    store-error    that store answered with an error
+    store-lost     it could not reach that store
+    lock-lost      that store answered that the lock was gone, and no line says why
     lost-quorum    it stepped down for lack of followers, or too many of them were down
     deposed        it stepped down for another server's higher epoch, before the gap
     resigned       it stepped down for another reason
@@ -40,7 +42,7 @@ from onethrone.harness.report.changes.incident_file import Clue, Gap, Leader, Sy
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, NAMING_KINDS, PRIMARY_KINDS
+from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, NAMING_KINDS, PRIMARY_KINDS, STORE_KINDS
 from onethrone.harness.systems.logs.log_layout import text_field
 from onethrone.harness.systems.logs.log_parsing import failure_kind, shorten
 
@@ -69,24 +71,24 @@ CHRONIC_NS = 60_000_000_000
 """A leader that has led for this long beside bad names or certificates does not fall to them."""
 
 _NOT_SLOW = ("peer-refused", "peer-unresolved", "bad-certificate")
-_OF_ONE_STORE = ("store-slow", "store-lost")
+_OF_ONE_STORE = ("store-slow", "store-error", "store-lost")
 """The symptoms that are about all leases of a server, whichever they name."""
 _UNSTATED = ("unknown", "start", "silent", "unreachable", "lost-quorum")
-_OWN = (*_UNSTATED, "resigned", "crashed", "disconnected", "paused", "deposed")
+_OWN = (*_UNSTATED, "resigned", "crashed", "disconnected", "paused", "deposed", "lock-lost")
 ROOTS: dict[str, tuple[Cause, tuple[str, ...]]] = {
     "removed": ("removed", (*_OWN, "transferred")),
     "disk-full": ("disk-full", (*_OWN, "transferred", "unresolved")),
     "disk-failed": ("disk-failed", (*_OWN, "transferred", "unresolved")),
     "fatal": ("crashed", _OWN),
     "slow-disk": ("disk-slow", _OWN),
-    "failure": ("failed", (*_UNSTATED, "resigned", "crashed", "disconnected")),
+    "failure": ("failed", (*_UNSTATED, "resigned", "crashed", "disconnected", "lock-lost")),
     "bad-certificate": ("bad-certificate", (*_UNSTATED, "disconnected", "store-lost")),
     "peer-unresolved": ("unresolved", ("unknown", "lost-quorum", "store-lost")),
     "higher-epoch": ("deposed", ("resigned",)),
     "resigns": ("resigned", ("resigned",)),
 }
 """By symptom, the most telling first: the cause that it shows, and the ways to fall that it can explain."""
-_HINTS = [*ROOTS, "stall", "store-denied", *_OF_ONE_STORE, "transfer", "peer-suspected"]
+_HINTS = [*ROOTS, "stall", *STORE_KINDS, "transfer", "peer-suspected", "pre-vote-failed"]
 _HINTS += [*CLOSED_KINDS, "peer-timeout", "peer-lost", "leader-timeout", "warning"]
 """The symptoms that may be hints, the most telling first."""
 
@@ -318,7 +320,7 @@ class Signs:
     def add_hints(self, gap: Gap) -> None:
         """Adds the troubles that the gap's clues leave out.  Gossip may be slower than the election."""
         end = min(gap.until, gap.since + NEAR_NS)
-        ends = {"peer-suspected": end + NEAR_NS, "warning": gap.until}
+        ends = {"peer-suspected": end + NEAR_NS, "warning": gap.until, "pre-vote-failed": gap.until}
         signs = [
             clue
             for clue in self.around(Gap(gap.since - 2 * NEAR_NS, end, None, group=gap.group))
@@ -403,7 +405,9 @@ def _beginning(reports: GapReports, signs: list[Clue]) -> Clue:
 
 def _without_old_leader(gap: Gap, signs: list[Clue]) -> Iterator[tuple[Cause, list[Clue]]]:
     during = [clue for clue in signs if clue.time <= gap.until]
-    yield "transferred", [clue for clue in during if clue.kind == "transfer" and abs(clue.time - gap.since) < NEAR_NS]
+    # An operator who asks for a failover during an outage has not caused it.
+    requests = [clue for clue in during if clue.kind == "transfer" and clue.time <= gap.since + SAME_TIME_NS]
+    yield "transferred", [clue for clue in requests if gap.since - clue.time < NEAR_NS]
     starts = [clue for clue in during if clue.kind == "starting" and clue.time <= gap.since]
     yield "start", starts if gap.new_leader else []
     yield "unresolved", [clue for clue in during if clue.kind == "peer-unresolved"]
@@ -424,15 +428,18 @@ def _of_old_leader(reports: GapReports, signs: list[Clue]) -> Iterator[tuple[Cau
     def near(*kinds: str, within_ns: int = NEAR_NS) -> list[Clue]:
         return [clue for clue in own if clue.kind in kinds and abs(clue.time - moment) <= within_ns]
 
-    is_forced = stepped_down and near("store-denied", *_OF_ONE_STORE)  # a program that loses its lease exits
+    is_forced = stepped_down and near(*STORE_KINDS)  # a program that loses its lease exits
     yield "stopped", [clue for clue in near("down") if clue.time <= gap.since + 3 * SAME_TIME_NS and not is_forced]
     yield "crashed", [_clue(after)] if after and after.role == "starting" else []
     yield "transferred", near("transfer", within_ns=3 * SAME_TIME_NS)
     yield "paused", [clue for clue in own if clue.kind in ("stall", "slow-disk") and _covers(clue, gap.since)]
+    yield "paused", _silent_until_lock_was_gone(own, gap)
     yield "refused", near("store-denied")
     refusals = [clue for clue in near("store-lost") if failure_kind(clue.line) in _NOT_SLOW]
     yield "store-slow", [] if refusals else near("store-slow")  # the last request always runs out of time
+    yield "store-error", near("store-error")
     yield "store-lost", near("store-lost")
+    yield "lock-lost", near("lock-lost")
     yield "lost-quorum", [clue for clue in near("lost-quorum") if clue.time <= gap.until + 2 * SAME_TIME_NS]
     yield (
         "lost-quorum",
@@ -449,6 +456,25 @@ def _of_old_leader(reports: GapReports, signs: list[Clue]) -> Iterator[tuple[Cau
     yield "silent", timeouts
     yield "unreachable", [clue for clue in about_it if clue.kind == "peer-lost"]
     yield "lost-quorum", near("lost-quorum")
+
+
+def _silent_until_lock_was_gone(own: list[Clue], gap: Gap) -> list[Clue]:
+    """The old leader's silence and the line that makes it a stall, or nothing.
+
+    That line is the store's answer that the lock is gone.  A failed renewal will do, unless the store failed too.
+    """
+    for silence in own:
+        if silence.kind != "silence" or silence.duration_s is None:
+            continue
+        if not silence.time - round(silence.duration_s * 1e9) <= gap.since <= silence.time + NEAR_NS:
+            continue
+        afterward = [clue for clue in own if 0 <= clue.time - silence.time <= NEAR_NS]
+        proofs = [clue for clue in afterward if clue.kind == "lock-lost"]
+        if not any(clue.kind in STORE_KINDS for clue in afterward):
+            proofs += [clue for clue in afterward if clue.kind == "resigns"]
+        if proofs:
+            return [silence, proofs[0]]
+    return []
 
 
 def closed_connections(reports: GapReports, signs: list[Clue]) -> list[Clue]:

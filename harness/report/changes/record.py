@@ -36,6 +36,8 @@ Cause = Literal[
     "refused",  # that store refused its connections
     "store-lost",  # that store did not work
     "store-slow",  # that store answered too late, or not at all
+    "store-error",  # that store answered with an error
+    "lock-lost",  # that store worked, and said that the lock was gone or had another owner
     "degraded",  # a lesser fault, such as packet loss, may have cost it the lease
     "lost-quorum",  # too many of its followers were down or out of reach
     "abandoned",  # its followers gave up on it, although no fault kept them apart
@@ -84,6 +86,8 @@ CAUSES: dict[Cause, CauseWords] = {
     "store-slow": CauseWords(
         "slow store", "the store {was} too slow to answer {old}", "{old}'s store did not answer in time"
     ),
+    "store-error": CauseWords("store error", in_logs="{old}'s store answered with an error"),
+    "lock-lost": CauseWords("lock lost", in_logs="{old}'s store answered that it no longer held the lock"),
     "degraded": CauseWords("a lesser fault", "the {fault} {was} in force"),
     "lost-quorum": CauseWords(
         "lost its quorum", "{old} {lost} {servers}, and thus its quorum", "{old} lost its quorum"

@@ -53,6 +53,8 @@ _ALIKE: dict[Cause, tuple[str, ...]] = {
     "disk-failed": ("disk-failing",),
     "store-slow": ("store-slow", "cut-off"),
     "store-lost": ("store-lost", "store-slow", "cut-off", "refused"),
+    "store-error": ("store-lost", "refused"),
+    "lock-lost": (*_STALLED, "cut-off", "store-lost", "store-slow"),
     "lost-quorum": ("lost-quorum", "cut-off", "abandoned"),
     "deposed": ("deposed", "disrupted"),
     "disconnected": (*_DEAD, "refuse"),

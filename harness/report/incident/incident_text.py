@@ -53,8 +53,9 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
 def _cause_lines(gap: Gap, view: IncidentView) -> Iterator[str]:
     """With the server's own line if that is an error, which may say more than we do."""
     yield view.wording.cause(gap)
-    if gap.clues and gap.clues[0].line and gap.clues[0].kind in {*ROOTS, *_SERIOUS}:
-        yield _quote(gap.clues[0].host, gap.clues[0].line)
+    clue = next((clue for clue in gap.clues if clue.kind != "silence"), None)  # a silence has no line
+    if clue and clue.line and clue.kind in {*ROOTS, *_SERIOUS, "store-error", "lock-lost"}:
+        yield _quote(clue.host, clue.line)
 
 
 def _other_lines(main: Gap | None, view: IncidentView) -> Iterator[str]:

@@ -36,6 +36,7 @@ _CLUES = {
     "leader-timeout": "{host} times out waiting for its {leader}",
     "lost-quorum": "{host} has no quorum",
     "stall": "{host} stalls",
+    "silence": "{host} has logged nothing",
     "slow-disk": "{host} waits for its disk",
     "disk-full": '{host} has a full disk: "{line}"',
     "disk-failed": '{host} has a failing disk: "{line}"',
@@ -49,6 +50,9 @@ _CLUES = {
     "higher-epoch": "{host} meets a higher {epoch}",
     "resigns": '{host} steps down: "{line}"',
     "store-lost": "{host} cannot reach its store",
+    "store-error": '{host} gets an error from its store: "{line}"',
+    "lock-lost": '{host} finds its lock or its lease gone: "{line}"',
+    "pre-vote-failed": "{host} wins no pre-vote",
     "promoting": "{host} holds the lock, but is still being promoted",
     "no-data": "{host} starts without data",
     "led-before": "{host} has led since before its log begins",
@@ -257,6 +261,10 @@ class Wording:
         peer = clue.peer or clue.peer_name or "another server"
         if clue.kind == "fatal":
             yield f"{clue.host} crashed."
+        elif clue.kind == "silence":
+            has_answer = any(other.kind == "lock-lost" for other in gap.clues)
+            sequel = "its lock expired. Its store still answered" if has_answer else "then could not renew its lock"
+            yield f"{clue.host} logged nothing{_lasting(clue)}, and {sequel}."
         elif clue.kind == "removed":
             yield f"{clue.peer or clue.host} was removed as a member."
         elif gap.cause == "unknown" and gap.old_leader is None:

@@ -84,6 +84,7 @@ SymptomKind = Literal[
     "leader-timeout",
     "lost-quorum",
     "stall",
+    "silence",
     "slow-disk",
     "disk-full",
     "disk-failed",
@@ -96,8 +97,11 @@ SymptomKind = Literal[
     "resigns",
     "store-denied",
     "store-slow",
+    "store-error",
     "store-lost",
+    "lock-lost",
     "promoting",
+    "pre-vote-failed",
     "no-data",
     "led-before",
     "contact",
@@ -120,10 +124,16 @@ PRIMARY_KINDS = (*NAMING_KINDS, "primary-down", "primary-confirmed", "primary-ba
 """The symptoms of a server that watches a primary.  Their `peer` is its address, and their order tells its story."""
 STORES = {"client-go": "kubernetes"}
 """By log format, the store with which a guess is run.  The user has to give the candidate, so there is no plan."""
-HINT_KINDS = ("peer-suspected", "warning")
+STORE_KINDS = ("store-denied", "store-slow", "store-error", "store-lost")
+"""The symptoms of a request to the store that failed.  With `lock-lost`, the store worked."""
+HINT_KINDS = ("peer-suspected", "pre-vote-failed", "warning")
 """The symptoms that are shown beside a gap, but decide neither its cause nor a guess."""
 CLOSED_KINDS = ("peer-closed", "peer-refused")
 """The symptoms of a peer whose process is gone while its host still answers."""
+SEEN_AT_WORK = "seen_at_work"
+"""The key in a report's `extra` which says that the server has just seen its leader at work."""
+SEEN_S = 5
+"""Such a sighting overrules a loss of that leader within this time: both are from one round of the server's loop."""
 QUIET_NS = 70_000_000_000
 """A server that campaigns logs something at least this often.  ZooKeeper is the quietest, with 60 s."""
 
@@ -137,7 +147,7 @@ class Symptom:
         kind: What it noticed (docs/history.md).  `peer-lost` stands for a lost peer if the log does not say how.
         line: The line, truncated.
         peer: A name of the other server, if there is one.
-        duration_s: How long a stall or a slow write lasted, or for how long a leader was silent at least.
+        duration_s: How long a stall, a silence or a slow write lasted, or for how long a leader was silent at least.
         group: In a system with many leaders, the group that it is about.
         longest_s: For how long that leader was silent at most.
     """
@@ -166,6 +176,10 @@ class ServerNames:
     is_self: bool = False
     cluster: str = ""
     version: str = ""
+
+
+Report = ServerReport | Symptom | ServerNames
+"""What a reader can find in a line."""
 
 
 class MessageReader(Protocol):

@@ -167,7 +167,7 @@ class _Reader:
             yield StateReport(at, *state, established=leads, extra={"reason": message[:LINE_MAX]}, group=group)
 
     def _symptom(self, message: str, at: HostTime) -> Symptom | None:
-        if stall := _STALL.search(message):
+        if (stall := _STALL.search(message)) and " - cid:" not in message:  # that would be one client's connection
             return Symptom(at, "stall", message, duration_s=go_duration_s(stall[1]))
         if route := _ROUTE.match(message):
             return self._route_symptom(route, at)
@@ -175,7 +175,7 @@ class _Reader:
             return Symptom(at, failure_kind(message), message, failed[1] or failed[2])
         if "our server was removed from the cluster" in message:
             return Symptom(at, "removed", message)
-        return Symptom(at, "transfer", message) if message.startswith(_TRANSFER) else None
+        return Symptom(at, "transfer", message, group=META) if message.startswith(_TRANSFER) else None
 
     def _route_symptom(self, route: re.Match[str], at: HostTime) -> Symptom | None:
         """A route that the peer opened comes from any port, and shows that it runs.  A paused peer accepts ours."""

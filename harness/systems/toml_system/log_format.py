@@ -22,6 +22,9 @@ The rules:
     So is each timeout of a server without a leader, which may have had one in between.
 9.  A line of `echoes` may be late.  It gives a state only in an excerpt that has had no other line about the state.
 10. A line of `misses` takes a follower's leader away, unless it is so new that the request may be older.
+11. A line of `sees` shows the leader at work, although its lock may be free.  A line of `no_leader` just after it does
+    not count.  Its report is marked, so that the importer also takes back a loss of that leader just before it.
+12. A line of `unrelated` has no symptom, whatever else it matches.  RE2 has no lookahead that could say so.
 
 >>> from onethrone.harness.systems.logs.log_layout import message
 >>> reader = built_in()["kraft"].reader("1")
@@ -45,7 +48,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import toml
 from onethrone.harness.systems import catalog
 from onethrone.harness.systems.logs import log_formats
-from onethrone.harness.systems.logs.log_formats import Record, Symptom, SymptomKind
+from onethrone.harness.systems.logs.log_formats import SEEN_AT_WORK, SEEN_S, Record, Report, Symptom, SymptomKind
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, go_duration_s, signature_of
 from onethrone.harness.systems.reports import (
     GroupCreated,
@@ -58,6 +61,7 @@ from onethrone.harness.systems.reports import (
 )
 from onethrone.harness.systems.toml_system import patterns, placeholders, schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.heartbeats import Heartbeats
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.names import OwnNames
 from onethrone.harness.systems.toml_system.patterns import Captures, PatternSet
@@ -79,11 +83,9 @@ RECENT_MAX = 8
 NAMES_MAX = 1000
 """Maximum number of reported names that are remembered, so that they are not reported again."""
 
-Report = ServerReport | Symptom | log_formats.ServerNames
-
 _STATE_KEYS = (*ROLE_KEYS, "epoch", "votes")
 _NOTE_KEYS = ("alias", "writer", "cluster", "version", "group", "started", "stopped", "hears", "error")
-_MARK_KEYS = ("remembers", "echoes", "misses")
+_MARK_KEYS = ("remembers", "echoes", "misses", "sees", "no_leader", "unrelated")
 _ASIDES = ("led-before", *log_formats.NAMING_KINDS)
 """Symptoms that only name a leader.  Of the other kinds, a line has only the first that matches."""
 _SERVER_PLACEHOLDER = re.compile(r"(?<!\$)\{(host|sid|index|address)\}")
@@ -103,7 +105,7 @@ def built_in() -> dict[str, FileLogFormat]:
     formats = {}
     for name, path in catalog.log_formats().items():
         file = schema.read_for_import(catalog.systems().get(name, path))
-        run_as = name if name in file.imports.decided_by or (file.start and file.log_format == name) else ""
+        run_as = name if file.start else ""
         if file.start and file.log_format != name:
             file = schema.read_for_import(path)
         formats[name] = FileLogFormat(file, run_as)
@@ -238,6 +240,11 @@ class PatternReader:
         """When the latest line about the state was logged."""
         self._needs_echoes = True
         self._changed_at: HostTime | None = None
+        self._sees = False
+        """Whether the present line is one of `sees`."""
+        self._seen_at: HostTime | None = None
+        """When the latest line of `sees` was logged."""
+        self._heartbeats = Heartbeats() if "contact" in log_format.sources else None
 
     def _parser(self) -> PatternLogParser:
         log, nothing = self._format.pattern_set(_STATE_KEYS, self._identity), PatternSet("poll", {})
@@ -246,7 +253,8 @@ class PatternReader:
     def read(self, record: Record, at: HostTime) -> Iterable[Report]:
         """See `MessageReader.read`."""
         text = _text(record, self._all)
-        return list(self._read(text, record.line[:LINE_MAX], at)) if text else ()
+        reports = list(self._read(text, record.line[:LINE_MAX], at)) if text else []
+        return self._heartbeats.read(record, at, reports) if self._heartbeats else reports
 
     def _read(self, text: str, line: str, at: HostTime) -> Iterator[Report]:
         notes = self._notes.match_line(text)
@@ -260,17 +268,14 @@ class PatternReader:
                 yield UnreadableLine(line, f"the log has more than {GROUPS_MAX} groups")
                 return
             yield self._add_group(group)
-        kinds = [kind for kind in patterns.SYMPTOM_FIELDS if kind in notes]
-        telling = [kind for kind in kinds if kind not in _ASIDES][:1]
-        for kind in (kind for kind in kinds if kind in (*telling, *_ASIDES)):
-            peer = _captured(notes, kind, "peer") or None
-            if peer and kind in ("leader-timeout", "led-before"):
-                yield from self._if_new(log_formats.ServerNames((peer,)))
-            duration_s = _duration_s(notes[kind])
-            longest_s = duration_s * LATENESS if duration_s and kind == "leader-timeout" else None
-            yield Symptom(at, cast(SymptomKind, kind), line, peer, duration_s, group, longest_s)
+        yield from self._read_symptoms(notes, line, group, at)
         if "error" in notes and "failover-failed" not in notes:
             yield from self._errors.report(at, signature_of(notes["error"]["message"]), line)
+        if "no_leader" in notes and _is_soon(at, self._seen_at, SEEN_S):
+            return  # rule 11
+        self._sees = "sees" in notes
+        if self._sees:
+            self._seen_at = at
         self._remembers, self._line = "remembers" in notes and (self._epoch is not None or "started" not in notes), line
         is_news = "contact" in self._format.sources and "contact" not in notes and self._states.count_candidates(text)
         tries_again = "leader-timeout" in notes and group in self._last and self._last[group].role == "LOOKING"
@@ -284,6 +289,21 @@ class PatternReader:
         if "stopped" in notes:
             self._restart()
             yield ProcessStopped(at)
+
+    def _read_symptoms(
+        self, notes: Mapping[str, Captures], line: str, group: str | None, at: HostTime
+    ) -> Iterator[Symptom | log_formats.ServerNames]:
+        if "unrelated" in notes:
+            return
+        kinds = [kind for kind in patterns.SYMPTOM_FIELDS if kind in notes]
+        telling = [kind for kind in kinds if kind not in _ASIDES][:1]
+        for kind in (kind for kind in kinds if kind in (*telling, *_ASIDES)):
+            peer = _captured(notes, kind, "peer") or None
+            if peer and kind in ("leader-timeout", "led-before"):
+                yield from self._if_new(log_formats.ServerNames((peer,)))
+            duration_s = _duration_s(notes[kind])
+            longest_s = duration_s * LATENESS if duration_s and kind == "leader-timeout" else None
+            yield Symptom(at, cast(SymptomKind, kind), line, peer, duration_s, group, longest_s)
 
     def _read_names(self, text: str, notes: Mapping[str, Captures], at: HostTime) -> Iterator[log_formats.ServerNames]:
         own = [name for key in ("alias", "writer") if (name := _captured(notes, key, "alias"))]
@@ -389,6 +409,8 @@ class PatternReader:
             self._changed_at = at
             is_fall = state.role == "LOOKING" and (last is None or last.role == "LEADING")
             extra = {**state.extra, "reason": self._line} if is_fall or state.established else state.extra
+            if self._sees:
+                extra = {**extra, SEEN_AT_WORK: True}
             yield replace(state, at=at, granted=vote, group=group, extra=extra)
 
 

@@ -58,6 +58,8 @@ IMPORT_FIELDS = {
     "remembers": (),
     "echoes": (),
     "misses": (),
+    "sees": (),
+    "unrelated": (),
     "recognize": (),
     "writer": ("alias",),
     "names": ("name", "address", "id"),

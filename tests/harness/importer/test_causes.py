@@ -100,11 +100,11 @@ def test_every_reader_shows_a_full_disk(system: str, tmp_path: Path) -> None:
         ("etcd", f"etcdserver/membership: removed member {B} from cluster c1", "resigned", []),
         ("zookeeper", "Unexpected exception\njava.lang.NullPointerException: no header", "failed", []),
         ("zookeeper", "Unexpected exception\njava.io.IOException: Failed connect to b:2888", "resigned", []),
-        ("vault", "removed ourself, transitioning to follower", "removed", ["remove-member"]),
+        ("vault", "removed ourself, transitioning to follower", "removed", ["stop"]),
         ("vault", 'failed to commit logs: error="open raft.db: too many open files"', "failed", []),
         ("mongodb", "stepping down from primary, because a new term has begun: 9", "deposed", ["partition"]),
         ("kraft", "Encountered fatal fault: bad record", "crashed", ["kill"]),
-        ("nats", "JetStream being DISABLED, our server was removed from the cluster", "removed", ["remove-member"]),
+        ("nats", "JetStream being DISABLED, our server was removed from the cluster", "removed", ["stop"]),
         ("client-go", LOCK + "request canceled (Client.Timeout exceeded)", "store-slow", ["slow-store"]),
         ("client-go", LOCK + "dial tcp 192.0.2.1:443: connect: connection refused", "store-lost", ["refuse"]),
         ("client-go", LOCK + "dial tcp: lookup api.test on 192.0.2.1:53: no such host", "unresolved", ["dns"]),
@@ -136,7 +136,7 @@ def test_an_old_or_unrelated_trouble_is_no_cause(message: str, at: str, tmp_path
 @pytest.mark.parametrize(
     ("name", "cause", "kinds", "words"),
     [
-        ("sentinel-dns", "unresolved", ["dns"], "could not resolve the address of cache-0.example.test"),
+        ("sentinel-dns", "unresolved", ["refuse"], "could not resolve the address of cache-0.example.test"),
         ("zk-leader-cannot-write", "disk-full", ["disk-full"], "No space left on device"),
         ("zk-zxid-rollover", "resigned", [], "rolled over"),
         ("consul-leader-died", "crashed", ["kill"], "192.0.2.11 crashed.\n"),

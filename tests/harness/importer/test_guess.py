@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import doctest
 import json
+import re
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
@@ -15,6 +16,8 @@ import onethrone
 from onethrone.harness.importer import guess
 from onethrone.harness.plan import file, guessed_release, written_schedule
 from onethrone.harness.report.changes import incident
+from onethrone.harness.runs.dry_run import dry_run
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.etcd.system import Etcd
 from tests.support.paths import ROOT
 
@@ -163,10 +166,35 @@ def test_a_system_that_no_run_can_start_gets_a_schedule_without_a_plan(tmp_path:
     assert not (tmp_path / "plan.toml").exists()
 
 
-@pytest.mark.parametrize(("system", "has_plan"), [("etcd", True), ("nats", False), ("nomad", False)])
-def test_there_is_no_plan_for_a_fault_that_its_system_cannot_have(system: str, has_plan: bool, tmp_path: Path) -> None:
-    assert [fault["kind"] for fault in guessed(tmp_path, f"{LED_BY_1}; 100 1 removed 3", system)] == ["remove-member"]
-    assert (tmp_path / "plan.toml").exists() == has_plan
+@pytest.mark.parametrize(("system", "kind"), [("etcd", "remove-member"), ("nats", "stop"), ("nomad", "stop")])
+def test_the_nearest_fault_stands_in_for_one_that_its_system_cannot_have(
+    system: str, kind: str, tmp_path: Path
+) -> None:
+    assert [fault["kind"] for fault in guessed(tmp_path, f"{LED_BY_1}; 100 1 removed 3", system)] == [kind]
+    assert (tmp_path / "plan.toml").exists()
+    comments = (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
+    assert ('The logs suggest kind = "remove-member"' in comments) == (kind == "stop")
+
+
+RARE_FAULTS = (
+    f"{LED_BY_1}; 100.9 1 transfer; 101 1 looks; {ELECTS_2}; 102 1 follows 2 2; 200 2 peer-unresolved 3; "
+    "300 3 disk-full; 400 3 started; 400 3 no-data; 500 3 stopped; 501 3 started; 900 2 removed 1"
+)
+"""Logs that suggest the faults that not every system can have, and a wipe, which no run can combine with a full disk."""
+
+
+@pytest.mark.slow
+# Even a dry run of NATS fetches its release.
+@pytest.mark.parametrize("system", sorted({known.run_as for known in registry.log_formats()} - {"", "nats"}))
+def test_every_system_that_we_can_start_gets_a_plan_that_a_run_accepts(system: str, tmp_path: Path) -> None:
+    faults = guessed(tmp_path, RARE_FAULTS, system)
+    suggested = {fault["kind"] for fault in faults}
+    suggested |= set(
+        re.findall(r'suggest kind = "(\S+)"', (tmp_path / "schedule.toml").read_text().replace("\n# ", " "))
+    )
+    assert suggested >= {"step-down", "dns", "disk-full", "wipe", "remove-member"}
+    plan = file.load(tmp_path / "plan.toml")
+    assert (plan.system, len(dry_run(plan).schedule.faults)) == (system, len(faults))
 
 
 def test_only_the_release_of_an_import_gives_way_to_the_nearest(

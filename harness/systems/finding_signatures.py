@@ -1,0 +1,474 @@
+"""The signature of each known bug: the evidence that ties one violation to that bug's mechanism.
+
+A user who reads "known bug" stops looking, so a signature has to be specific.  It is not enough that the damage and the
+bug's trigger are somewhere in the same run.  They must concern the same server and epoch, in the right order.
+For example, a lost write is ZooKeeper's stale-zxid bug only in a run like this:
+
+    n2 acknowledges the write in epoch 2, while n3 is down
+    n3 stores epoch 3 while it synchronizes with n1, and n1 dies before that is finished
+    n3 wins against n2 because of that epoch, although n2 has the higher zxid
+    the write is gone from the whole cluster
+
+Most functions here take one violation, and say whether the bug explains it.  Those that take none recognize a bug that
+shows only in the errors that servers log.  If the history lacks a part of the evidence, the answer is no.
+docs/findings.md describes each bug.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise, permutations
+from typing import Any, NamedTuple
+
+from onethrone.checker.results import Violation
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.lease_leaderships import LeaseLeadership
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.common.transitions import Transition
+
+SLACK_NS = 10**9
+"""Two events that are this close may have happened in either order."""
+LONG_PARTITION_NS = 10 * 10**9
+"""After this long without an answer, TCP's next retry may be as far away again."""
+JUST_AFTER_NS = 3 * 10**9
+"""Maximum time between the end of a partition and the start of a wait that it has caused."""
+JOURNAL_COMMIT_NS = 5 * 10**9
+"""ext4 makes a rename durable within this time, even if nobody syncs the directory."""
+
+_TWO_LEADERS = ("two-leaders", "epoch-reused")
+
+
+class Run(NamedTuple):
+    """The evidence that signatures look at."""
+
+    verdict: Verdict
+    timeline: Timeline
+
+    @property
+    def faults(self) -> list[InjectedFault]:
+        """The faults that may have been in force."""
+        return [fault for fault in self.timeline.faults.values() if fault.happened]
+
+    @property
+    def lease_ns(self) -> int:
+        """The duration of the lease; 0 without one."""
+        return self.timeline.lease.duration_ns if self.timeline.lease else 0
+
+    def violations(self, *codes: str) -> list[Violation]:
+        """The violations that have one of these codes."""
+        return [violation for violation in self.verdict.violations if violation.code in codes]
+
+    def faults_during(self, since: int, until: int) -> list[InjectedFault]:
+        """The faults that may have been in force at some moment between these times."""
+        return [fault for fault in self.faults if fault.since <= until and self.timeline.until(fault) >= since]
+
+    def states(self, host: str) -> list[Transition]:
+        """The transitions of a server, in the order of time."""
+        return self.timeline.transitions.get(host, [])
+
+    def lost_write_times(self, violation: Violation) -> list[int]:
+        """When the lost writes were acknowledged.  A violation names only the first few, and other codes none."""
+        return self.timeline.acknowledged_at(violation.ops) if violation.code == "lost-write" else []
+
+
+def _separates(fault: InjectedFault, one: str, other: str) -> bool:
+    return one in fault.links.get(other, ()) or other in fault.links.get(one, ())
+
+
+def _host_evidence(evidence: dict[str, Any], host: str) -> dict[str, Any]:
+    own = evidence.get(host)
+    return own if isinstance(own, dict) else {}
+
+
+# ---- ZooKeeper and etcd ----------------------------------------------------------------------------------------------
+
+
+def stale_follower_wins(violation: Violation, run: Run) -> bool:
+    """The cluster lost writes that a server lacked when it won with the epoch of an unfinished synchronization."""
+    acknowledged = run.lost_write_times(violation)
+    if not acknowledged or violation.numbers.get("diverged"):
+        return False  # if only some servers lack the writes, no leader has truncated them
+    for leadership in run.timeline.leaderships:
+        states = [state for state in run.states(leadership.host) if state.time <= leadership.elected]
+        sync = _unfinished_sync(states)
+        if sync is None or not _beat_a_longer_log(states[-1], leadership, run):
+            continue
+        # The winner's log ends in this epoch, so it has every write of the epochs before.
+        last_epoch = (states[-1].last_zxid or 0) >> 32
+        began = min((own.since for own in run.timeline.leaderships if (own.epoch or 0) >= last_epoch), default=0)
+        if began <= min(acknowledged) and max(acknowledged) <= sync.time + SLACK_NS:
+            return True
+    return False
+
+
+def _unfinished_sync(states: list[Transition]) -> Transition | None:
+    """The state in which a server stored its present epoch while it synchronized, unless it has served since."""
+    for state in reversed(states):
+        if state.phase == "broadcast":
+            return None
+        is_synchronizing = state.role == "FOLLOWING" and state.phase == "synchronization"
+        if is_synchronizing and state.epoch is not None and state.epoch == states[-1].current_epoch:
+            return state
+    return None
+
+
+def _beat_a_longer_log(winner: Transition, leadership: Leadership, run: Run) -> bool:
+    """Whether a server with a higher zxid followed the winner, which only had the higher epoch."""
+    if winner.last_zxid is None or winner.current_epoch is None:
+        return False
+    return any(
+        state.role == "FOLLOWING"
+        and state.epoch == leadership.epoch
+        and (state.last_zxid or 0) > winner.last_zxid
+        and state.current_epoch is not None
+        and state.current_epoch < winner.current_epoch
+        for states in run.timeline.transitions.values()
+        for state in states
+    )
+
+
+def power_cut_undoes_accepted_epoch(violation: Violation, run: Run) -> bool:
+    """A power cut took back the epoch that a server had just accepted, and the violation is about that epoch."""
+    epoch = violation.numbers.get("previous_epoch", violation.numbers.get("epoch"))
+    for cut in run.faults:
+        if cut.kind != "power-cut" or cut.took_effect > violation.time:
+            continue
+        for host in cut.takes_down:
+            if epoch is None or _undone_epoch(cut, host, run) != epoch:
+                continue
+            if violation.code in _TWO_LEADERS:
+                return True  # the server may only have acknowledged both of them
+            if violation.code in ("epoch-not-stored", "epoch-decreased", "double-vote") and host in violation.servers:
+                return True
+    return False
+
+
+def _undone_epoch(cut: InjectedFault, host: str, run: Run) -> int | None:
+    """The epoch that the server accepted just before the cut, if the cut has changed its file acceptedEpoch."""
+    evidence = _host_evidence(cut.evidence, host)
+    files, count = evidence.get("files"), evidence.get("lost_files")
+    if not isinstance(files, list):
+        return None
+    is_list_cut_short = isinstance(count, int) and count > len(files)  # it has only the largest losses
+    if not (is_list_cut_short or any(str(name).endswith("acceptedEpoch") for name in files)):
+        return None
+    accepted_at: dict[int, int] = {}
+    for state in run.states(host):
+        epoch = state.epoch or state.accepted_epoch
+        if epoch is not None and state.time <= (cut.started or cut.took_effect):
+            accepted_at.setdefault(epoch, state.time)
+    newest = max(accepted_at, default=None)
+    if newest is None or cut.took_effect - accepted_at[newest] > JOURNAL_COMMIT_NS + SLACK_NS:
+        return None
+    return newest
+
+
+def waits_for_tcp_retry(violation: Violation, run: Run) -> bool:
+    """No leader came after a long partition, but one did come within the deadline once TCP had retried."""
+    if violation.code != "no-leader" or violation.since is None or "recovered_s" not in violation.numbers:
+        return False
+    for fault in run.faults:
+        healed = run.timeline.until(fault)
+        if healed - fault.since < LONG_PARTITION_NS or abs(violation.since - healed) > JUST_AFTER_NS:
+            continue
+        backoff_s = max((_backoff_s(fault, host) for host in violation.servers), default=0)
+        latest_s = healed / 1e9 + backoff_s + violation.numbers.get("bound_s", 0)
+        if backoff_s > 0 and violation.numbers["recovered_s"] <= latest_s:
+            return True
+    return False
+
+
+def _backoff_s(fault: InjectedFault, host: str) -> float:
+    """How far away the latest retry of a host's connections was when the fault ended."""
+    silent_ms = _host_evidence(fault.stop_evidence, host).get("silent_ms")
+    waits_ms = silent_ms.values() if isinstance(silent_ms, dict) else ()
+    return max((wait_ms / 1000 for wait_ms in waits_ms if isinstance(wait_ms, int)), default=0)
+
+
+def logs_out_of_order(run: Run) -> bool:
+    """A server's synchronization failed with a NullPointerException, and then it wrote its log out of order."""
+    errors = run.verdict.reported_errors
+    return any(
+        disorder.hosts[0] in failure.hosts and failure.time <= disorder.time
+        for failure in errors
+        if failure.signature == "NullPointerException in Learner.syncWithLeader"
+        for disorder in errors
+        if "out of order" in disorder.signature
+    )
+
+
+# ---- NATS ------------------------------------------------------------------------------------------------------------
+
+
+def _is_same_term(one: Violation, other: Violation) -> bool:
+    return one.group == other.group and one.numbers.get("epoch") == other.numbers.get("epoch")
+
+
+def clears_vote_at_step_down(violation: Violation, run: Run) -> bool:
+    """A server kept its term but lost its vote, after the leader of that term had stepped down."""
+    if violation.code not in ("vote-forgotten", "vote-not-stored", "double-vote"):
+        return False
+    if run.violations("epoch-decreased", "epoch-not-stored"):
+        return False  # releases that write an earlier term over a later one lose votes too, which is another bug
+    for leadership in run.timeline.leaderships_of(violation.group):
+        end = leadership.ended_by
+        if leadership.epoch != violation.numbers.get("epoch") or end is None or end.time > violation.time + SLACK_NS:
+            continue
+        was_killed = end.role == "down" and any(
+            leadership.host in fault.takes_down and fault.kind not in ("stop", "rolling-restart")
+            for fault in run.faults_during(end.time, end.time)
+        )
+        lost_unsynced_data = any(
+            fault.kind == "power-cut" and set(fault.takes_down) & set(violation.servers)
+            for fault in run.faults_during(leadership.elected, violation.time)
+        )
+        if not (was_killed or lost_unsynced_data):
+            return True
+    return False
+
+
+def votes_before_storing(violation: Violation, run: Run) -> bool:
+    """A server died without the vote that it had given, and then voted again in the same term of the same group."""
+    for unstored in run.violations("vote-not-stored"):
+        votes_again = any(
+            _is_same_term(unstored, double) and double.servers == unstored.servers and double.time >= unstored.time
+            for double in run.violations("double-vote")
+        )
+        if not votes_again or violation.group != unstored.group:
+            continue
+        epoch = violation.numbers.get("previous_epoch", violation.numbers.get("epoch"))
+        if epoch != unstored.numbers.get("epoch"):
+            continue
+        if violation.code == "two-leaders":
+            return True
+        own_codes = ("vote-not-stored", "double-vote", "epoch-not-stored", "epoch-decreased")
+        if violation.code in own_codes and violation.servers == unstored.servers:
+            return True
+    return False
+
+
+# ---- pysyncobj -------------------------------------------------------------------------------------------------------
+
+
+def forgets_term_at_restart(violation: Violation, run: Run) -> bool:
+    """A server came back from a restart in an earlier term, and the violation follows from that."""
+    for decrease in run.violations("epoch-decreased"):
+        if not _spans_a_restart(decrease, run) or decrease.time > violation.time:
+            continue
+        if violation == decrease:
+            return True
+        forgotten = decrease.numbers.get("previous_epoch", 0)
+        is_forgotten_term = violation.numbers.get("epoch", forgotten + 1) <= forgotten
+        if violation.code in _TWO_LEADERS and is_forgotten_term:
+            return True
+        is_own_vote = violation.code in ("vote-forgotten", "double-vote") and violation.servers == decrease.servers
+        if is_own_vote and is_forgotten_term:
+            return True
+        # A leader of a term that was already used may overwrite earlier writes, or lose its own.
+        acknowledged = run.lost_write_times(violation)
+        reused = (own for own in run.timeline.leaderships if own.since >= decrease.time - SLACK_NS)
+        ends = [run.timeline.until(own) for own in reused if own.epoch is not None and own.epoch <= forgotten]
+        if acknowledged and ends and min(acknowledged) <= max(ends) + SLACK_NS:
+            return True
+    return False
+
+
+def _spans_a_restart(violation: Violation, run: Run) -> bool:
+    starts = [state.op for host in violation.servers for state in run.states(host) if state.role == "starting"]
+    return any(min(violation.ops) < start <= max(violation.ops) for start in starts)
+
+
+def joiner_counts_itself_twice(violation: Violation, run: Run) -> bool:
+    """Only servers that had joined later were left, and they were a majority unless each counts one member more."""
+    if violation.code != "no-leader" or violation.since is None:
+        return False
+    joined = {
+        change.step.host
+        for change in run.timeline.roster.changes.values()
+        if change.step.action == "add-voter" and change.has_happened and change.requested <= violation.since
+    }
+    voters = run.timeline.voters_at(violation.time)
+    return set(violation.servers) <= joined and 2 * len(violation.servers) <= len(voters) + 1
+
+
+def removes_two_at_once(violation: Violation, run: Run) -> bool:
+    """A leader removed two servers at once while it was cut off from them, and writes of that time were lost."""
+    acknowledged = run.lost_write_times(violation)
+    changes = run.timeline.roster.changes.values()
+    removals = [change for change in changes if change.step.action == "remove" and change.outcome != "fail"]
+    for first, second in pairwise(removals) if acknowledged else ():
+        if first.decided is not None and first.decided <= second.requested:
+            continue
+        at, removed = second.requested, (first.step.host, second.step.host)
+        leaders = [own.host for own in run.timeline.leaderships if own.since <= at <= run.timeline.until(own)]
+        for cut in run.faults_during(at, at):
+            is_cut_off = any(all(_separates(cut, leader, host) for host in removed) for leader in leaders)
+            if is_cut_off and cut.since - SLACK_NS <= min(acknowledged) <= run.timeline.until(cut) + SLACK_NS:
+                return True
+    return False
+
+
+# ---- Nomad -----------------------------------------------------------------------------------------------------------
+
+
+def leads_after_stuck_handover(violation: Violation, run: Run) -> bool:
+    """A leader has not taken one write, and the same process had lost an earlier term in the middle of a handover."""
+    if violation.code != "not-serving":
+        return False
+    for new in run.timeline.leaderships:
+        if not new.since <= violation.time <= run.timeline.until(new):
+            continue
+        if run.timeline.has_acknowledged_between(new.since + SLACK_NS, violation.time):
+            continue
+        if any(new.host in fault.affected("disk") for fault in run.faults_during(new.since, violation.time)):
+            continue  # a leader whose disk hangs takes no writes either
+        for old in run.timeline.leaderships:
+            if old.host != new.host or old.since >= new.since or not _had_stuck_handover(old, run):
+                continue
+            # The flag that refuses the writes is only in memory.
+            if all(state.is_report for state in run.timeline.between(new.host, old.since, new.since)):
+                return True
+    return False
+
+
+def _had_stuck_handover(leadership: Leadership, run: Run) -> bool:
+    """Whether the leader was asked more than once to step down, while a fault kept a follower from answering."""
+    faults = run.faults_during(leadership.since, run.timeline.until(leadership))
+    requests = [fault for fault in faults if fault.kind == "step-down" and leadership.host in fault.hosts]
+    return len(requests) > 1 and any(
+        fault.links or fault.takes_down or fault.affected("paused")
+        for fault in run.faults_during(requests[0].since, requests[-1].since)
+    )
+
+
+# ---- libraries for leases --------------------------------------------------------------------------------------------
+
+
+def _cuts_off(fault: InjectedFault, host: str, run: Run) -> bool:
+    """Whether a fault keeps a candidate from talking to every server of the store."""
+    return all(_separates(fault, host, store) for store in run.timeline.voters)
+
+
+def _older_leadership(violation: Violation, run: Run) -> LeaseLeadership | None:
+    """In an overlap that no limit of leases explains, the leadership that should have ended."""
+    if violation.code != "overlap" or violation.excuse or violation.since is None:
+        return None
+    older = next((host for host in violation.servers if host != violation.leader), "")
+    earlier = [own for own in run.timeline.lease_leaderships.of(older) if own.since <= violation.since]
+    return earlier[-1] if earlier else None
+
+
+def _cuts_of(leadership: LeaseLeadership, kind: str, run: Run) -> Iterator[InjectedFault]:
+    """The faults of this type that cut a candidate off from its store while it worked as leader."""
+    for fault in run.faults:
+        if fault.kind == kind and fault.since >= leadership.since and _cuts_off(fault, leadership.host, run):
+            yield fault
+
+
+def _stopped_by_itself(leadership: LeaseLeadership, run: Run) -> bool:
+    """False if the candidate worked until a fault or the end of the run stopped it."""
+    if leadership.until >= run.timeline.shutdown - SLACK_NS:
+        return False
+    return not any(
+        leadership.host in (*fault.takes_down, *fault.affected("paused"))
+        for fault in run.faults
+        if abs(fault.took_effect - leadership.until) <= SLACK_NS
+    )
+
+
+def waits_for_answer_past_deadline(violation: Violation, run: Run) -> bool:
+    """The old leader worked all through a partition, and stopped once its pending request could be answered.
+
+    A candidate that never stops does not listen to its library at all, which is another bug.
+    """
+    old = _older_leadership(violation, run)
+    if old is None or not _stopped_by_itself(old, run):
+        return False
+    for cut in _cuts_of(old, "partition", run):
+        healed = cut.stop_requested
+        if healed is None or not cut.since <= (violation.since or 0) <= healed:
+            continue
+        longest_backoff_ns = healed - cut.since
+        if healed - SLACK_NS <= old.until <= healed + longest_backoff_ns + run.lease_ns:
+            return True
+    return False
+
+
+def works_on_after_refusal(violation: Violation, run: Run) -> bool:
+    """The old leader's lease ran out after its connections were refused, and nothing ever stopped its work."""
+    old = _older_leadership(violation, run)
+    if old is None or _stopped_by_itself(old, run):
+        return False
+    # The lease expires, and another candidate then needs up to one more to notice.
+    return any(0 <= (violation.since or 0) - cut.since <= 2 * run.lease_ns for cut in _cuts_of(old, "refuse", run))
+
+
+def renews_expired_lock(violation: Violation, run: Run) -> bool:
+    """Another candidate took over while the leader was paused.  That one went back to work, and never noticed."""
+    if violation.code != "overlap" or violation.excuse or violation.since is None or len(violation.servers) != 2:
+        return False
+    leaderships = run.timeline.lease_leaderships
+    for pause in run.faults_during(violation.since - SLACK_NS, violation.since):
+        resumed = run.timeline.until(pause) + SLACK_NS
+        for paused, successor in permutations(violation.servers):
+            # The pause may split its work into two leaderships.
+            own = [one for one in leaderships.of(paused) if one.since <= resumed]
+            was_leader = any(one.since <= pause.since <= one.until + SLACK_NS for one in own)
+            took_over = any(pause.since <= one.since <= resumed for one in leaderships.of(successor))
+            if paused in pause.affected("paused") and was_leader and took_over and not _stopped_by_itself(own[-1], run):
+                return True
+    return False
+
+
+def expired_waiter_wins(violation: Violation, run: Run) -> bool:
+    """Two leaderships share a token.  One candidate had been cut off while it waited, until its lease expired."""
+    if violation.code != "token-reused" or len(violation.servers) < 2:
+        return False
+    for host in violation.servers:
+        leaderships = [own for own in run.timeline.lease_leaderships.of(host) if own.since <= violation.time]
+        for cut in run.faults:
+            # A lease is renewed when a third of it is over, so a cut of half its length may be enough.
+            is_long = 2 * (run.timeline.until(cut) - cut.since) >= run.lease_ns
+            if not (is_long and cut.since < violation.time and _cuts_off(cut, host, run)):
+                continue
+            # It must still be the same wait: a process that has led or restarted since has a new lease.
+            has_led = any(own.until >= cut.since for own in leaderships[:-1])
+            was_waiting = bool(leaderships) and leaderships[-1].since > cut.since and not has_led
+            has_restarted = bool(run.timeline.between(host, cut.since, violation.time))
+            if was_waiting and not has_restarted:
+                return True
+    return False
+
+
+def _revoked_leaderships(run: Run) -> Iterator[LeaseLeadership]:
+    """The leaderships that lasted all through a long hang of the disk of etcd's leader, and ended when it was over."""
+    complained = {host for error in run.verdict.reported_errors for host in error.hosts}
+    for hang in run.faults:
+        ended = run.timeline.until(hang)
+        was_replaced = any(
+            own.host in hang.affected("disk") and own.since <= hang.since <= run.timeline.until(own) <= ended + SLACK_NS
+            for own in run.timeline.leaderships
+        )
+        if hang.kind != "disk-slow" or ended - hang.since <= run.lease_ns or not was_replaced:
+            continue
+        for own in run.timeline.lease_leaderships.all:
+            ends_with_hang = own.since <= hang.since and -SLACK_NS <= own.until - ended <= run.lease_ns
+            is_only_fault = run.faults_during(hang.since, own.until + SLACK_NS) == [hang]
+            if ends_with_hang and is_only_fault and own.host in complained and _stopped_by_itself(own, run):
+                yield own
+
+
+def revokes_leases_after_hang(run: Run) -> bool:
+    """A candidate lost a lease that it had renewed on time, when the hung sync of etcd's old leader returned."""
+    return any(_revoked_leaderships(run))
+
+
+def overlaps_after_revocation(violation: Violation, run: Run) -> bool:
+    """The next candidate began before the holder of such a lease could notice that it was revoked."""
+    return any(
+        violation.promise in ("mutual-exclusion", "lease-expiry")
+        and own.host in violation.servers
+        and abs(violation.time - own.until) <= run.lease_ns
+        for own in _revoked_leaderships(run)
+    )
