@@ -204,7 +204,9 @@ def test_a_run_whose_faults_did_not_all_take_effect_does_not_acquit_a_release(tm
     [
         ("kubernetes", {"kubernetes": "37.0.3"}, "partition", 22, "waits past its renew deadline"),
         ("kubernetes", {"kubernetes": "37.0.3"}, "partition", 12, None),
+        ("kubernetes", {"kubernetes": "37.0.3"}, "partition", END_S, None),
         ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", END_S, "A refused request"),
+        ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", 12, None),
         ("kubernetes", {"kubernetes": "36.0.3"}, "refuse", END_S, None),
         ("kubernetes", {"my-operator": ""}, "partition", 22, None),
         ("kubernetes", {"kubernetes_asyncio": "37.3.0"}, "partition", 22, "kubernetes_asyncio also"),
@@ -227,18 +229,26 @@ def test_an_overlap_is_a_known_bug_only_with_its_library_and_its_symptom(
     assert finding is None or str(title) in finding.title
 
 
-@pytest.mark.parametrize("last_act", [16.5, END_S])
-def test_work_after_a_pause_is_the_bug_of_tooz_only_beyond_the_grace(tmp_path: Path, last_act: float) -> None:
+def test_an_overlap_long_after_a_refusal_is_not_put_down_to_it(tmp_path: Path) -> None:
+    run = Run("kubernetes", libraries={"kubernetes": "36.0.2"}).acts("n2", 1).cuts("n2", 5, 6, "refuse").acts("n3", 25)
+    verdict = run.judged(tmp_path)
+    assert (verdict.broken, known_finding(verdict, Timeline.of(run.ops))) == (["mutual-exclusion"], None)
+
+
+@pytest.mark.parametrize("last_act", [16.5, 30, END_S])
+def test_work_after_a_pause_is_the_bug_of_tooz_only_if_it_never_ends(tmp_path: Path, last_act: float) -> None:
     run = Run("etcd", libraries={"tooz": "9.2.0"}).acts("n2", 1, 5).acts("n3", 10).acts("n2", 15.5, last_act)
     run.fault("f1", "pause", [{"paused": ["n2"]}], 5.1, 15, targets=["n2"])
     assert (known_finding(run.judged(tmp_path), Timeline.of(run.ops)) is not None) == (last_act == END_S)
 
 
-@pytest.mark.parametrize("cut_off", ["n2", "n3"])
-def test_equal_tokens_are_the_bug_of_etcd_only_after_a_waiter_was_cut_off(tmp_path: Path, cut_off: str) -> None:
-    run = Run("etcd", libraries={"etcdctl": ""}).acts("n2", 1, 20, token=1).cuts(cut_off, 5, 12)
+@pytest.mark.parametrize(("cut_off", "until", "is_known"), [("n2", 12, False), ("n3", 6, False), ("n3", 12, True)])
+def test_equal_tokens_are_the_bug_of_etcd_only_after_the_lease_of_a_waiter_expired(
+    tmp_path: Path, cut_off: str, until: float, is_known: bool
+) -> None:
+    run = Run("etcd", libraries={"etcdctl": ""}).acts("n2", 1, 20, token=1).cuts(cut_off, 5, until)
     verdict = run.acts("n3", 21, token=6).acts("n4", 21, token=6).judged(tmp_path)
-    assert (known_finding(verdict, Timeline.of(run.ops)) is not None) == (cut_off == "n3")
+    assert (known_finding(verdict, Timeline.of(run.ops)) is not None) == is_known
 
 
 def test_a_report_offers_the_fixed_release_of_the_library_and_a_bisection(tmp_path: Path) -> None:

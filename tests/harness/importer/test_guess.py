@@ -180,7 +180,7 @@ RARE_FAULTS = (
     f"{LED_BY_1}; 100.9 1 transfer; 101 1 looks; {ELECTS_2}; 102 1 follows 2 2; 200 2 peer-unresolved 3; "
     "300 3 disk-full; 400 3 started; 400 3 no-data; 500 3 stopped; 501 3 started; 900 2 removed 1"
 )
-"""Logs that suggest the faults that not every system can have, and a wipe, which no run can combine with a full disk."""
+"""Logs that suggest the faults that not every system can have, and a wipe, which cannot follow a full disk."""
 
 
 @pytest.mark.slow

@@ -60,6 +60,7 @@ def commands_of(folder: Path) -> list[str]:
         ("forgets-term", "forgets its term", "0.3.16"),
         ("nats-votes", "forgets votes", "2.12.4"),
         ("stale-zxid", "stale zxid", ""),
+        ("unsynced-epoch", "in a power cut", ""),
         ("backoff", "after a long partition", ""),
         ("etcd-backoff", "dead connections", ""),
         ("out-of-order", "out of order", "3.9.3"),
