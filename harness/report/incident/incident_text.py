@@ -25,7 +25,7 @@ BRIEF_MAX = 3
 """Maximum number of further gaps, and of lines of proof in the brief text."""
 NO_GUESS = "No fault is guessed: no line shows one that Onethrone can inject."
 _SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
-_SERIOUS |= {"store-denied", "failover-failed"}
+_SERIOUS |= {"store-denied", "store-error", "store-lost", "failover-failed"}
 """The symptoms that the brief text shows even if no gap is near."""
 
 
@@ -54,7 +54,7 @@ def _cause_lines(gap: Gap, view: IncidentView) -> Iterator[str]:
     """With the server's own line if that is an error, which may say more than we do."""
     yield view.wording.cause(gap)
     clue = next((clue for clue in gap.clues if clue.kind != "silence"), None)  # a silence has no line
-    if clue and clue.line and clue.kind in {*ROOTS, *_SERIOUS, "store-error", "lock-lost"}:
+    if clue and clue.line and clue.kind in {*ROOTS, *_SERIOUS, "lock-lost"}:
         yield _quote(clue.host, clue.line)
 
 

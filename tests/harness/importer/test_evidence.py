@@ -161,6 +161,17 @@ def test_a_stall_is_found_although_a_replica_took_over_long_before_its_end(tmp_p
     assert (result.causes, result.faults) == (["paused"], ["pause"])
 
 
+def test_a_single_failed_renewal_shows_a_primary_and_no_cause(tmp_path: Path) -> None:
+    (gap,) = imported(tmp_path, a=log(PATRONI, f"00:00 {RENEWAL_FAILED}")).incident.gaps
+    assert (gap.old_leader, gap.cause) == ("a", "resigned")
+
+
+def test_a_lost_dcs_is_named_although_failsafe_mode_kept_the_primary(tmp_path: Path) -> None:
+    lines = "00:40 ERROR: Error communicating with DCS", "00:40 INFO: continue to run as a leader because failsafe mode"
+    result = imported(tmp_path, a=log(PATRONI, *HEARTBEATS, *lines))
+    assert (result.causes, "a cannot reach its store" in result.text) == ([], True)
+
+
 def test_a_long_loop_wait_is_no_silence(tmp_path: Path) -> None:
     lines = f"00:00 {LEADS}", f"00:40 {LEADS}", KEY_NOT_FOUND, f"01:20 {RENEWAL_FAILED}"
     assert imported(tmp_path, a=log(PATRONI, *lines)).causes == ["lock-lost"]

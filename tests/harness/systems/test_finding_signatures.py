@@ -22,7 +22,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.next_steps import known_finding
 from onethrone.harness.systems.finding_signatures import Run
-from tests.checker.story import Story
+from tests.checker.story import SETTINGS, Story
 from tests.support.paths import RECORDED
 
 SECOND_NS = 10**9
@@ -197,7 +197,7 @@ def test_errors_of_a_known_bug_do_not_explain_a_failure(tmp_path: Path) -> None:
 def test_nats_votes_twice_only_for_the_vote_that_it_did_not_store(
     server: str, group: str, epoch: int, is_known: bool, tmp_path: Path
 ) -> None:
-    run = written(Story(system="nats", settings={"version": "2.9.10"}), tmp_path)
+    run = written(Story(system="nats", settings=SETTINGS | {"version": "2.9.10"}), tmp_path)
     add(run, "stored", "vote-not-stored", ["n1"], 5, group="a", numbers={"epoch": 7})
     add(run, "votes", "double-vote", [server], 6, group=group, numbers={"epoch": epoch})
     assert title_of(run) == ("NATS 2.9.10 elects two leaders in a term" if is_known else None)
