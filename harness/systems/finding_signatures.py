@@ -155,8 +155,11 @@ def _undone_epoch(cut: InjectedFault, host: str, run: Run) -> int | None:
         return None
     accepted_at: dict[int, int] = {}
     for state in run.states(host):
-        epoch = state.epoch or state.accepted_epoch
-        if epoch is not None and state.time <= (cut.started or cut.took_effect):
+        if state.time > (cut.started or cut.took_effect):
+            break
+        if state.role == "starting":
+            accepted_at.clear()  # an earlier cut may have taken the same epoch
+        elif epoch := state.epoch or state.accepted_epoch:
             accepted_at.setdefault(epoch, state.time)
     newest = max(accepted_at, default=None)
     if newest is None or cut.took_effect - accepted_at[newest] > JOURNAL_COMMIT_NS + SLACK_NS:

@@ -49,7 +49,7 @@ _CLUES = {
     "transfer": "{host} takes part in a handover",
     "higher-epoch": "{host} meets a higher {epoch}",
     "resigns": '{host} steps down: "{line}"',
-    "store-lost": "{host} cannot reach its store",
+    "store-lost": "{host} cannot reach a server of its store",
     "store-error": '{host} gets an error from its store: "{line}"',
     "lock-lost": '{host} finds its lock or its lease gone: "{line}"',
     "pre-vote-failed": "{host} wins no pre-vote",

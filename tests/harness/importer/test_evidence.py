@@ -169,7 +169,7 @@ def test_a_single_failed_renewal_shows_a_primary_and_no_cause(tmp_path: Path) ->
 def test_a_lost_dcs_is_named_although_failsafe_mode_kept_the_primary(tmp_path: Path) -> None:
     lines = "00:40 ERROR: Error communicating with DCS", "00:40 INFO: continue to run as a leader because failsafe mode"
     result = imported(tmp_path, a=log(PATRONI, *HEARTBEATS, *lines))
-    assert (result.causes, "a cannot reach its store" in result.text) == ([], True)
+    assert (result.causes, "a cannot reach a server of its store" in result.text) == ([], True)
 
 
 def test_a_long_loop_wait_is_no_silence(tmp_path: Path) -> None:
