@@ -17,7 +17,9 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.results import Result, Violation
+from onethrone.checker.schema import Reconfigure
 from onethrone.checker.verdict import check
+from onethrone.harness.common.roster import RecordedChange
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.next_steps import known_finding
@@ -205,12 +207,15 @@ def test_nats_votes_twice_only_for_the_vote_that_it_did_not_store(
 
 @pytest.mark.parametrize(
     ("servers", "is_known"),
-    [(["n4", "n5"], True), (["n3", "n4"], False), (["n3", "n4", "n5"], False)],
+    [(["n2", "n3"], True), (["n1", "n2"], False), (["n1", "n2", "n3"], False)],
     ids=["only new members are left", "an original member could win", "everybody is there"],
 )
 def test_only_new_members_that_are_a_bare_majority_count_themselves_twice(
     servers: list[str], is_known: bool, tmp_path: Path
 ) -> None:
-    run = recorded("counts-itself", tmp_path)
-    violations("no-leader", servers=servers)(run)
+    story = Story(system="pysyncobj", settings=SETTINGS | {"version": "0.3.7"})
+    run = written(story, tmp_path)
+    for host in ("n2", "n3"):
+        run.timeline.roster.changes[host] = RecordedChange(Reconfigure(host, "add-voter", host), 1, SECOND_NS, "ok")
+    add(run, "convergence", "no-leader", servers, 9, since=5 * SECOND_NS)
     assert (title_of(run) is not None) == is_known
