@@ -124,8 +124,10 @@ def _id_in_store(engine: str, image: str, machine: str) -> str:
 def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched:
     # Through the engine's own command: skopeo knows nothing of Docker's contexts, and old ones speak too old an API.
     def fill(space: Workspace, tree: Path) -> Contents:
+        # With the containerd image store, Docker takes an id without its prefix for an invalid name.
+        command = [engine, "image", "save", "--output", "saved", f"sha256:{image_id}"]
         try:
-            space.run(engine, "image", "save", "--output", "saved", image_id, environment={"TMPDIR": str(space.folder)})
+            space.run(*command, environment={"TMPDIR": str(space.folder)})
         except ToolFailed as error:
             raise UnavailableProgram(f"{engine} cannot save the image {image}: {unpacking.reason(error)}") from None
         return unpacking.from_archive(space, space.folder / "saved", machine, tree)

@@ -153,6 +153,19 @@ def test_the_local_store_comes_first_and_a_rebuilt_tag_is_noticed(
     assert fetch(name).version == ""
 
 
+def test_an_image_is_saved_by_an_id_that_dockers_containerd_store_accepts(tmp_path: Path) -> None:
+    """The script answers as Docker 26 does with that store.  test_like_docker.py uses a real engine."""
+    script = f"""#!/bin/sh
+case "$*" in
+"image inspect "*) echo {OLD.id} {images.ARCHITECTURE} ;;
+"image save --output saved {OLD.id}") cp {OLD.archive(tmp_path / "archive")} saved ;;
+*) echo "invalid repository name, cannot specify 64-byte hexadecimal strings" >&2; exit 1 ;;
+esac
+"""
+    write(tmp_path / "bin/docker", script)
+    assert build_of("shop-worker") == "old"
+
+
 def test_runs_that_want_the_same_image_share_one_pull(served: Registry) -> None:
     name = served.push(OLD.derive("shared", {"/more": ""}))
     with ThreadPoolExecutor(4) as pool:
