@@ -12,7 +12,8 @@ The rules:
 2.  It is not remembered if the cluster elected nobody, or did not show all that its system can.  It may have been slow.
 3.  A dry run boots and fetches nothing.  It takes what was last remembered, or else a guess.
 4.  Servers may answer that they wait to be made a cluster.  If nothing in the file does that, each run does,
-    with the `init` of their system.  While another service might still do it, we wait.
+    with the `init` of their system.  While another service might still do it, we wait.  If the file has a set-up job
+    that did not succeed, the command ends with that job's output, since a cluster of ours would not be the user's.
 5.  If the likely members elect in a log that we do not know, or are built on a library without known timeouts, we put
     them through a `trial`, and write a system file for the user.  That is a guess, so the command ends there.
 """
@@ -331,6 +332,22 @@ def _unformed(
     return None
 
 
+def _setup_jobs(lab: _Lab, tier: Tier, project: Project) -> list[str]:
+    """The services that should make a cluster of these servers."""
+    members, order = [project.services[name] for name in tier.members], lab.deployment.order
+    return [
+        name
+        for name, one in project.services.items()
+        if guess.is_setup_job(one, members, has_exited=order.has_exited(lab.hosts[name]))
+    ]
+
+
+def _is_being_formed(lab: _Lab, logs: Mapping[str, ServiceLog], project: Project) -> bool:
+    """Whether a set-up job still runs.  It may sleep for a long time, while nothing is logged."""
+    tiers = recognition.by_format(logs.values())
+    return not all(lab.is_gone(name) for tier in tiers for name in _setup_jobs(lab, tier, project))
+
+
 def _all_have_logged(tier: Tier, logs: Mapping[str, ServiceLog], project: Project) -> bool:
     """A service with a member's image that has logged nothing may be one more member, which starts late."""
     image = {name: one.container.image for name, one in project.services.items()}
@@ -340,7 +357,13 @@ def _all_have_logged(tier: Tier, logs: Mapping[str, ServiceLog], project: Projec
 def _to_form(
     lab: _Lab, tier: Tier, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project, path: Path
 ) -> Recognized:
-    """The keys for servers that each run has to make a cluster of.  Raises UsageError if it could not."""
+    """The keys for servers that each run has to make a cluster of.  Raises UsageError if it could not, or must not."""
+    if jobs := _setup_jobs(lab, tier, project):
+        for name in jobs:
+            for line in lab.new_lines(name):
+                logs[name].feed(line)
+        outcomes = {name: lab.deployment.order.outcome(lab.hosts[name]) for name in jobs}
+        raise document.setup_error(tier, path, outcomes, logs)
     keys, described = _recognized(lab, tier, logs, file, project), compose.described_by(file, tier.format.name)
     if keys.assumed.no_bounds or not (described and described.init):
         raise document.unformed_error(tier, path, keys.assumed.no_bounds)
@@ -454,8 +477,10 @@ def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project:
         now, tier = time.monotonic(), document.chosen_tier(file, logs, project.services.values())
         missing = document.awaited(file, tier, logs, project.services.values()) if tier else []
         is_awaited = any(log.name in missing for log in running)
-        is_over = not running or now - began > ELECTION_S or (now - last_line > QUIET_S and not is_awaited)
-        if (is_over or now - asked > ASK_PERIOD_S) and not (tier and tier.is_settled):
+        is_quiet = now - last_line > QUIET_S and not (is_awaited or _is_being_formed(lab, logs, project))
+        is_over = not running or now - began > ELECTION_S or is_quiet
+        is_time_to_ask = now - asked > ASK_PERIOD_S and not _is_being_formed(lab, logs, project)
+        if (is_over or is_time_to_ask) and not (tier and tier.is_settled):
             if waiting := _unformed(lab, logs, file, project, ELECTION_S if is_over else now - began):
                 return waiting
             asked = time.monotonic()

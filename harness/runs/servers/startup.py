@@ -226,6 +226,21 @@ class StartOrder:
         """Whether it is a service that has failed permanently."""
         return host in self._services and self.is_gone(host) and not self._progress[host].completed
 
+    def has_exited(self, host: str) -> bool:
+        """Whether its program has ever exited by itself, even if its policy has restarted it."""
+        return self._progress[host].exits > 0
+
+    def outcome(self, host: str) -> str:
+        """What has become of its program so far, as in "exited with status 1"."""
+        progress = self._progress[host]
+        if progress.why_unstarted:
+            return f"never started: {progress.why_unstarted}"
+        if progress.is_gone:
+            return self._last_exit(host).describe()
+        if progress.exits:
+            return f"has been restarted {plural(progress.exits, 'time')}"
+        return "is still running"
+
     def failed(self) -> list[str]:
         """The hosts whose required services have failed permanently."""
         return list(filter(self.has_failed, self._required))

@@ -31,6 +31,8 @@ from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFil
 from onethrone.nemesis.formatting import join_names
 
 TEMPLATE = Path(__file__).with_name("template.toml")
+JOB_LINES = 12
+"""How many lines of a failed set-up job an error quotes."""
 _BUFFERED = " Your servers may buffer their output, since they have no terminal; for Python, set PYTHONUNBUFFERED=1."
 _SEVERAL = "# There may be several clusters, and a run tests only one. Uncomment the one that you mean."
 
@@ -253,6 +255,22 @@ def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:
         where=_shown(path),
         remedy="Add a service that forms it. Or write a system file (`onethrone system init --from COMPOSE_FILE`), "
         "list the `members` in it, and give `init` the command that you run by hand.",
+    )
+
+
+def setup_error(tier: Tier, path: Path, outcomes: Mapping[str, str], logs: Mapping[str, ServiceLog]) -> UsageError:
+    """The error for servers that are no cluster, although the file has set-up jobs.  `outcomes` says how each ended."""
+    lines = [f"the set-up failed: the servers of {tier} have not formed a cluster"]
+    for name, outcome in outcomes.items():
+        last_lines = [line for line in logs[name].lines if line.strip()][-JOB_LINES:]
+        output = "Its last lines:" if last_lines else "It logged nothing."
+        lines.append(f"  {name} looks like the service that should form it, and {outcome}. {output}")
+        lines += [f"    {printable(line)[:300]}" for line in last_lines]
+    return UsageError(
+        "\n".join(lines),
+        where=_shown(path),
+        remedy="No fault was injected. Repair that service. If you form the cluster by hand, leave the service out "
+        "with `profiles: [unused]`.",
     )
 
 

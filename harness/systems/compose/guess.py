@@ -22,6 +22,7 @@ A set-up job is never a member.  A first boot (`recognition`) replaces this gues
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -33,6 +34,12 @@ MEMBERS_MIN = 3
 REPLICATED_MIN = 2
 """A primary and one replica do, since others decide their failover."""
 _CLIENT = re.compile(r"client|(?<![a-z])(cli|ui|ctl)(?![a-z])|shell|test|bench|init|setup|tool|debug|admin", re.I)
+_SETUP_NAME = re.compile(r"init|setup|set-up|bootstrap|creat|configur|join|(?<![a-z])form(?![a-z])", re.I)
+_FORMING_COMMAND = re.compile(
+    r"rs\.initiate|replSetInitiate|--cluster\s+create|redis-trib\S*\s+create|cluster\s+meet|operator\s+init|sys/init"
+    r"|join_cluster",
+    re.I,
+)
 
 
 def members(services: Collection[Service]) -> list[str]:
@@ -131,6 +138,40 @@ def may_form(one: Service, members: Collection[Service]) -> bool:
     has_script = any(word.endswith("sh") for word in words) or any("init" in each.target for each in container.volumes)
     has_seed = any(name in check or name in container.environment.values() for name in others)
     return bool(container.build) or has_script or has_seed
+
+
+def runs_forming_command(one: Service) -> bool:
+    """Whether its command, its health check, or a mounted script that either names, forms a cluster of a known system.
+
+    A script that is only mounted does not count, because people mount scripts to run them by hand.
+    """
+    container = one.container
+    check = container.healthcheck.test if container.healthcheck else ()
+    command = " ".join([*(container.entrypoint or ()), *(container.command or ()), *check])
+    texts = [command]
+    for volume in container.volumes:
+        for name, file in volume.files.items():
+            if posixpath.basename(volume.target if name == "." else name) in command:
+                texts.append(file.content.decode(errors="replace"))
+    return any(map(_FORMING_COMMAND.search, texts))
+
+
+def is_setup_job(one: Service, members: Collection[Service], *, has_exited: bool) -> bool:
+    """Whether the file's author seems to rely on this service to make a cluster of the members.  It may be a member.
+
+    A job that the members wait for only prepares their files.  An application that exits for lack of a cluster is no
+    set-up job either, if it serves a port or is always restarted.
+    """
+    if runs_forming_command(one):
+        return True
+    if one in members or one.name in jobs(members) or one.ports:
+        return False
+    has_their_tools = _repository(one) in map(_repository, members)
+    knows_them = bool(_named_by(one, members)) or any(member.name in one.depends_on for member in members)
+    if _SETUP_NAME.search(one.name) and (has_their_tools or knows_them):
+        return True
+    is_one_shot = one.restart not in ("always", "unless-stopped")
+    return has_exited and is_one_shot and (has_their_tools or knows_them or bool(one.built_from))
 
 
 def jobs(services: Iterable[Service]) -> set[str]:
