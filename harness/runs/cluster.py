@@ -21,7 +21,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts import clock_permission, privileges, reachability, static_addresses
+from onethrone.harness.hosts import clock_permission, container_sysctls, privileges, reachability, static_addresses
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
@@ -34,8 +34,9 @@ from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.harness.systems.services import addresses_by_host, shared_volumes
+from onethrone.harness.systems.services import containers_by_host, shared_volumes
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import RESOLVER, Backend
 
@@ -117,8 +118,10 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         ports = () if plan.attach.enabled else system_of(plan).profile().ports  # of servers that run, they are in use
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
-        static = addresses_by_host(system_of(plan), hosts.names, services) if registry.is_lab(spec) else {}
+        containers = {} if plan.attach.enabled else containers_by_host(system_of(plan), hosts.names, services)
+        static = {host: container.addresses for host, container in containers.items() if registry.is_lab(spec)}
         static_addresses.assign(remotes, static)
+        _set_sysctls(remotes, containers, progress, is_lab=registry.is_lab(spec))
         power_command = (
             PowerCommand(tuple(shlex.split(plan.hosts.power_command)))
             if plan.hosts.power_command
@@ -158,7 +161,7 @@ def spec_with_services(plan: Plan) -> HostSpec:
         return replace(registry.parse(f"{spec.scheme}:{len(names)}"), names=names)
     needs = [f"a host for the service {service.startup.name}" for service in services]
     needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
-    needs += [f"the address {one}" for own in addresses_by_host(system, spec.names).values() for one in own]
+    needs += [f"the address {one}" for own in containers_by_host(system, spec.names).values() for one in own.addresses]
     if needs:
         raise UsageError(
             f"only a lab that is made for the run has {join_names(list(dict.fromkeys(needs)))}",
@@ -198,6 +201,18 @@ def _reach(
     privilege: Mapping[str, str],
 ) -> Reachability:
     return reachability.probe(remotes, hosts, ports, privilege, network=plan.network, addresses=plan.addresses)
+
+
+def _set_sysctls(
+    remotes: Mapping[str, Remote], containers: Mapping[str, Container], progress: Progress, *, is_lab: bool
+) -> None:
+    """Give each host the sysctls that its container would have in Docker.  We change only hosts that we made."""
+    sysctls = {host: container.sysctls for host, container in containers.items()}
+    if is_lab:
+        for warning in container_sysctls.apply(remotes, sysctls):
+            progress.announce(warning)
+    elif any(sysctls.values()):
+        progress.announce("`sysctls` is ignored, because Onethrone changes kernel settings only in a lab")
 
 
 def _refuse_unusable(reports: Sequence[HostReport]) -> None:

@@ -24,6 +24,8 @@ The rules:
     Long before that, a `Flood` is thinned out, so that a server which logs in a loop does not get there.
 4.  A program that the image lacks gives the status 127, or 126.  Any other failure to start is ours.
 5.  A command of `exec` dies with its caller, and with the container.
+6.  A container sees what it would see in Docker.  docs/compose.md lists the differences that remain, and
+    tests/harness/systems/compose/test_like_docker.py compares the two.
 """
 
 from __future__ import annotations
@@ -69,23 +71,55 @@ FOLLOW_PERIOD_S = 0.02
 PREDECESSOR_S = 20.0
 """Maximum seconds to wait for the end of the container's last start."""
 
-CAPABILITIES = [
-    *("CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL"),
-    *("CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT"),
-]
-"""Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-SECCOMP_RULES: list[dict[str, Any]] = [
+DEFAULT_CAPABILITIES = {
+    **{"CHOWN": 0, "DAC_OVERRIDE": 1, "FOWNER": 3, "FSETID": 4, "KILL": 5, "SETGID": 6, "SETUID": 7, "SETPCAP": 8},
+    **{"NET_BIND_SERVICE": 10, "NET_RAW": 13, "SYS_CHROOT": 18, "AUDIT_WRITE": 29, "SETFCAP": 31},
+}
+"""Docker's default capabilities with their bit numbers.  MKNOD is left out, because no cgroup guards the devices."""
+ALLOWED_CAPABILITIES = {**DEFAULT_CAPABILITIES, "IPC_LOCK": 14}
+"""The capabilities that `cap_add` can grant.  Others, such as SYS_NICE, would let a container escape a fault."""
+
+
+def _calls_with(name: str, arguments: dict[int, int], mask: int = 0xFFFFFFFF) -> dict[str, Any]:
+    """A seccomp rule for the calls with these arguments, by position.  The kernel ignores the upper half of an int."""
+    masked = {"op": "SCMP_CMP_MASKED_EQ", "value": mask}
+    return {"names": [name], "args": [{**masked, "index": at, "valueTwo": value} for at, value in arguments.items()]}
+
+
+DOCKER_SECCOMP_RULES: list[dict[str, Any]] = [
     {"names": ["add_key", "keyctl", "request_key", "syslog", "unshare"]},
     {"names": ["bpf", "io_uring_setup", "perf_event_open", "userfaultfd"]},
     {"names": ["clone3"], "errnoRet": errno.ENOSYS},
-    {"names": ["clone"], "args": [{"index": 0, "value": 1 << 28, "valueTwo": 1 << 28, "op": "SCMP_CMP_MASKED_EQ"}]},
-    {"names": ["socket"], "args": [{"index": 0, "value": 40, "op": "SCMP_CMP_EQ"}]},
+    _calls_with("clone", {0: 1 << 28}, mask=1 << 28),  # CLONE_NEWUSER
+    _calls_with("socket", {0: 40}),  # AF_VSOCK
 ]
-"""Of what Docker refuses, that which needs no capability.  The last two are CLONE_NEWUSER and AF_VSOCK."""
+"""The system calls that Docker refuses although they need no capability."""
+FIREWALL_SECCOMP_RULES = [
+    # These sockets receive packets before the firewall sees them.
+    _calls_with("socket", {0: 17}),  # AF_PACKET
+    _calls_with("socket", {0: 44}),  # AF_XDP
+    _calls_with("socket", {1: 10}, mask=0xF),  # SOCK_PACKET, whatever its flags
+    # These can forge the source address, by which a partition recognizes a packet.
+    _calls_with("socket", {0: 2, 2: 255}),  # AF_INET, IPPROTO_RAW
+    _calls_with("socket", {0: 10, 2: 255}),  # AF_INET6, IPPROTO_RAW
+    _calls_with("setsockopt", {1: 0, 2: 3}),  # IP_HDRINCL
+    _calls_with("setsockopt", {1: 0, 2: 19}),  # IP_TRANSPARENT
+    _calls_with("setsockopt", {1: 41, 2: 36}),  # IPV6_HDRINCL
+    _calls_with("setsockopt", {1: 255, 2: 36}),  # IPV6_HDRINCL, at the level SOL_RAW
+    _calls_with("setsockopt", {1: 41, 2: 75}),  # IPV6_TRANSPARENT
+]
+"""The uses of NET_RAW that would get past a partition.  Other raw sockets, such as that of `ping`, are filtered."""
+INIT = "/sbin/docker-init"
+IPV6_HOSTS = [
+    *("::1\tip6-localhost ip6-loopback", "fe00::0\tip6-localnet", "ff00::0\tip6-mcastprefix"),
+    *("ff02::1\tip6-allnodes", "ff02::2\tip6-allrouters"),
+]
+"""The lines that Docker adds to /etc/hosts.  `localhost` stays IPv4, as it is where Docker turns IPv6 off."""
 MASKED = [f"/proc/{name}" for name in ("acpi", "asound", "kcore", "keys", "sched_debug", "scsi", "timer_list")]
 READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
+_SIOCGIFADDR, _PR_CAPBSET_READ = 0x8915, 23
 _CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER = 0x20000, 4, 1 << 14, 1 << 19, 36
 
 
@@ -129,8 +163,8 @@ def read(root: str, path: str) -> bytes:
     return b""
 
 
-def account(root: str, user: str) -> tuple[dict[str, Any], str]:
-    """The ids and the home of `USER[:GROUP]`, as Docker finds them.  Raises NotStarted."""
+def account(root: str, user: str, group_add: Sequence[str] = ()) -> tuple[dict[str, Any], str]:
+    """The ids and the home of `USER[:GROUP]` with more groups, as Docker finds them.  Raises NotStarted."""
 
     def table(path: str) -> list[list[str]]:
         rows = [[*line.split(":"), *[""] * 6] for line in read(root, path).decode(errors="replace").splitlines()]
@@ -146,6 +180,7 @@ def account(root: str, user: str) -> tuple[dict[str, Any], str]:
     row = find(table("/etc/passwd"), name or "0", "user")
     gid = int(find(groups, group, "group")[2]) if group else int(row[3]) if row[3].isdecimal() else 0
     others = [] if group or not row[0] else [int(one[2]) for one in groups if row[0] in one[3].split(",")]
+    others += [int(find(groups, added, "group")[2]) for added in group_add]
     return {"uid": int(row[2]), "gid": gid, "additionalGids": [gid, *others], "umask": 0o022}, row[5] or "/"
 
 
@@ -206,6 +241,21 @@ class Setup:
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in by_target if target != "/"]
 
+    def etc_files(self) -> dict[str, bytes]:
+        """The files of /etc that Docker generates at each start, by name."""
+        names = self.hostname
+        if self.config["domainname"]:
+            names = f"{self.hostname}.{self.config['domainname']} {self.hostname}"
+        lines = [*IPV6_HOSTS, *(f"{address}\t{name}" for name, address in self.config["extra_hosts"])]
+        # Scripts take their own address from the last line.
+        lines += [f"{address}\t{names}" for address in self.config["addresses"] or _lab_addresses()]
+        hosts = [*read("/", "/etc/hosts").splitlines(), *(line.encode() for line in lines)]
+        return {
+            "hostname": f"{self.hostname}\n".encode(),
+            "hosts": b"\n".join(hosts) + b"\n",
+            "resolv.conf": read("/", "/etc/resolv.conf"),
+        }
+
     def follower(self, folder: str, name: str, offset: int) -> list[str]:
         """The command that prints a file from this offset on.  `folder` is a real path that ends in a slash."""
         return [*launcher(self.base, "follow"), folder, name, str(offset)]
@@ -233,6 +283,18 @@ class Setup:
         for word in reversed(inside):
             script = f"{script[: word.start(1)]}{shlex.join(launch)} {script[word.start(1) :]}"
         return ["sh", "-c", script]
+
+
+def _lab_addresses() -> list[str]:
+    """The current address of this host, if it belongs to a lab.  Other hosts may have many interfaces."""
+    import socket
+
+    if not os.path.isdir(SHARED):
+        return []
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock, contextlib.suppress(OSError):
+        request = fcntl.ioctl(sock, _SIOCGIFADDR, b"eth0".ljust(40, b"\0"))
+        return [socket.inet_ntoa(request[20:24])]
+    return []
 
 
 def _blanked(quoted: re.Match[str]) -> str:
@@ -350,6 +412,37 @@ def _file_system(kind: str, target: str, *options: str) -> dict[str, Any]:
     return {"destination": target, "type": kind, "source": kind, "options": ["nosuid", *options]}
 
 
+def _tmpfs(target: str, options: Sequence[str], covered: str) -> dict[str, Any]:
+    """A tmpfs with Docker's defaults, except for its size.  It gets the mode of the folder that it covers."""
+    mode = stat.S_IMODE(os.stat(covered).st_mode) if os.path.isdir(covered) else 0o1777
+    values = {"mode": f"{mode:o}", "size": "1g", **dict(option.split("=") for option in options if "=" in option)}
+    flags = ["nodev", "exec" if "exec" in options else "noexec", "ro" if "ro" in options else "rw"]
+    return _file_system("tmpfs", target, *flags, *(f"{name}={value}" for name, value in values.items()))
+
+
+def _are_low_ports_open() -> bool:
+    with contextlib.suppress(OSError), open("/proc/sys/net/ipv4/ip_unprivileged_port_start", "rb") as file:
+        return int(file.readline()) == 0
+    return False
+
+
+def _capabilities(added: Sequence[str], dropped: Sequence[str]) -> dict[str, list[str]]:
+    """The capability sets of process 1.  A host that is itself a container may lack some, and cannot pass them on."""
+    kept = [] if "ALL" in dropped else [name for name in DEFAULT_CAPABILITIES if name not in dropped]
+    prctl = ctypes.CDLL(None).prctl
+    granted = [
+        f"CAP_{name}"
+        for name, bit in ALLOWED_CAPABILITIES.items()
+        if name in (*kept, *added) and prctl(_PR_CAPBSET_READ, ctypes.c_ulong(bit)) == 1
+    ]
+    # Docker opens the low ports to every user with a sysctl, and so does a lab.  On other hosts we change no sysctl.
+    for_every_user = [] if _are_low_ports_open() else ["CAP_NET_BIND_SERVICE"]
+    return {
+        **dict.fromkeys(("bounding", "effective", "permitted"), sorted({*granted, *for_every_user})),
+        **dict.fromkeys(("inheritable", "ambient"), for_every_user),
+    }
+
+
 def _limits(wanted: dict[str, list[int]]) -> Iterator[dict[str, Any]]:
     """Nobody in a lab can raise a hard limit, so a higher one becomes the highest that the host allows."""
     for name, pair in {"nofile": [-1, -1], **wanted}.items():
@@ -451,27 +544,27 @@ class Launcher:
         keep_mounts_private()
         lower = re.sub(r"[,:\\]", r"\\\g<0>", self._setup.rootfs)
         _mount("overlay", self._root, _MS_NODEV, f"lowerdir={lower},upperdir=data/layer,workdir=data/work,userxattr")
+        with contextlib.suppress(OSError):  # it exists already, or the disk is full
+            os.close(os.open(f"{self._root}/.dockerenv", os.O_CREAT | os.O_EXCL, 0o755))
 
     def _bundle(self, argv: Sequence[str]) -> dict[str, Any]:
         """The `config.json` of the OCI runtime specification."""
         setup, arguments = self._setup, self._setup.arguments(argv)
         if not arguments:
             raise NotStarted("the image has no command of its own, and none is given", NOT_FOUND)
-        user, home = account(self._root, setup.config["user"] or setup.image.get("User") or "")
+        config = setup.config
+        user, home = account(self._root, config["user"] or setup.image.get("User") or "", config["group_add"])
         environment = {"HOME": home, **setup.environment, **added_variables()}
         mounts = [*self._usual_mounts(), *(self._volume(volume, user) for volume in setup.volumes())]
         os.makedirs(resolve(self._root, setup.cwd), exist_ok=True)
-        low_ports = ["CAP_NET_BIND_SERVICE"]  # Docker opens them to every user
         process = {
-            "args": arguments,
+            "args": [INIT, "--", *arguments] if config["init"] else arguments,
             "env": [f"{name}={value}" for name, value in environment.items()],
             "cwd": setup.cwd,
             "user": user,
-            "rlimits": list(_limits(setup.config["ulimits"])),
-            "capabilities": {
-                **dict.fromkeys(("bounding", "effective", "permitted"), CAPABILITIES),
-                **dict.fromkeys(("inheritable", "ambient"), low_ports),
-            },
+            "rlimits": list(_limits(config["ulimits"])),
+            "capabilities": _capabilities(config["cap_add"], config["cap_drop"]),
+            "noNewPrivileges": config["no_new_privileges"],
         }
         linux = {
             "namespaces": [{"type": kind} for kind in ("mount", "pid", "uts", "ipc")],
@@ -480,30 +573,35 @@ class Launcher:
             "seccomp": {
                 "defaultAction": "SCMP_ACT_ALLOW",
                 "flags": ["SECCOMP_FILTER_FLAG_SPEC_ALLOW"],
-                "syscalls": [{**rule, "action": "SCMP_ACT_ERRNO"} for rule in SECCOMP_RULES],
+                "syscalls": [
+                    {**rule, "action": "SCMP_ACT_ERRNO"} for rule in (*DOCKER_SECCOMP_RULES, *FIREWALL_SECCOMP_RULES)
+                ],
             },
         }
         return {
             "ociVersion": "1.0.2",
-            "root": {"path": self._root},
+            "root": {"path": self._root, "readonly": config["read_only"]},
             "hostname": setup.hostname,
+            **({"domainname": config["domainname"]} if config["domainname"] else {}),
             "process": process,
             "mounts": sorted(mounts, key=lambda mount: mount["destination"].count("/")),
             "linux": linux,
         }
 
     def _usual_mounts(self) -> list[dict[str, Any]]:
-        with open("hostname", "w", encoding="utf-8") as file:
-            file.write(f"{self._setup.hostname}\n")
-        of_host = [path for path in ("/etc/hosts", "/etc/resolv.conf") if os.path.exists(path)]
+        config, etc_files = self._setup.config, self._setup.etc_files()
+        for name, content in etc_files.items():
+            with open(f"{name}.new", "wb") as file:  # the last start may have changed the old file's owner or mode
+                file.write(content)
+            os.replace(f"{name}.new", name)
         return [
             _file_system("proc", "/proc", "noexec", "nodev"),
             _file_system("tmpfs", "/dev", "mode=755", "size=64m"),
             _file_system("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
-            _file_system("tmpfs", "/dev/shm", "noexec", "nodev", "mode=1777", "size=64m"),
+            _file_system("tmpfs", "/dev/shm", "noexec", "nodev", "mode=1777", f"size={config['shm_size'] or '64m'}"),
+            _file_system("mqueue", "/dev/mqueue", "noexec", "nodev"),
             _file_system("sysfs", "/sys", "noexec", "nodev", "ro"),
-            _bind(f"{self._folder}/hostname", "/etc/hostname", read_only=True),
-            *(_bind(path, path, read_only=True) for path in of_host),
+            *(_bind(f"{self._folder}/{name}", f"/etc/{name}", read_only=config["read_only"]) for name in etc_files),
         ]
 
     def _volume(self, volume: dict[str, Any], user: dict[str, Any]) -> dict[str, Any]:
@@ -512,7 +610,7 @@ class Launcher:
         if not os.path.exists(real := resolve(self._root, target)):
             target = real[len(self._root) :]  # crun does not create what a link leads to
         if volume.get("tmpfs"):
-            return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
+            return _tmpfs(target, volume["tmpfs_options"], real)
         source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
         name = target[1:].replace("%", "%25").replace("/", "%2F")[-200:]
         if volume.get("files"):
@@ -521,7 +619,9 @@ class Launcher:
         own = f"{self._folder}/{'data/volumes' if is_data else 'fixed'}/{name}"
         shared = volume.get("name") and f"{SHARED}/volume-{volume['name'].replace('/', '%2F')[-200:]}"
         path = os.path.join(self._setup.base, shared or volume.get("host_path") or own)
-        if not os.path.exists(path):
+        if volume.get("nocopy"):
+            os.makedirs(path, exist_ok=True)
+        elif not os.path.exists(path):
             self._create(path, source or resolve(self._root, target), volume.get("attributes"), user)
         elif shared and "attributes" not in volume and _is_unused(path) and os.path.isdir(resolve(self._root, target)):
             # The container that came first had nothing there.  Docker fills an empty volume from any image.

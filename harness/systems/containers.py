@@ -33,10 +33,12 @@ Condition = Literal["service_started", "service_healthy", "service_completed_suc
 
 
 class File(NamedTuple):
-    """A file, or a folder if `mode` says so."""
+    """A file, or a folder if `mode` says so.  An owner of -1 is the container's user."""
 
     mode: int
     content: bytes = b""
+    uid: int = -1
+    gid: int = -1
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,6 +53,8 @@ class Volume:
         name: Volumes with the same name are one folder, even on different hosts.  Empty for one that is not shared.
         read_only: Whether the container cannot write to it.
         tmpfs: Whether it is in memory, and empty after each start.
+        tmpfs_options: Mount options of that tmpfs, such as `size=8m` or `exec`.
+        nocopy: Whether it starts empty, instead of with what the image has at `target`.
         host_path: Where its host keeps it, if not among the container's data: an absolute path, or one in the run's
             folder.  If nothing is there yet, it is created like any other volume.
     """
@@ -61,6 +65,8 @@ class Volume:
     name: str = ""
     read_only: bool = False
     tmpfs: bool = False
+    tmpfs_options: Sequence[str] = ()
+    nocopy: bool = False
     host_path: str = ""
 
 
@@ -94,8 +100,19 @@ class Container:
         command: Replaces the image's command.
         environment: Variables to add to the image's.
         user: A name or a number, perhaps with `:GROUP`.
+        group_add: More groups of that user, by name or number.
+        cap_add: Capabilities to add, such as `IPC_LOCK`.  Only `container_on_host.ALLOWED_CAPABILITIES` are granted.
+        cap_drop: Capabilities to remove from the default set, or `ALL`.
+        no_new_privileges: Whether setuid programs gain no privileges.
+        read_only: Whether its root file system is read-only.
+        shm_size: The size of /dev/shm in bytes.  Default: 64 MB.
+        sysctls: Kernel settings of the network.  Its host gets them, so they apply only in a lab.
+        init: The path on the controller of a static program such as `docker-init`, which becomes process 1.
         working_dir: An absolute path in the container.
         hostname: What `hostname` prints in it.  Default: the name of its host.
+        domainname: What `hostname -f` adds to that name.
+        extra_hosts: More lines for its /etc/hosts, each a name and an address.
+        qualified_names: Its DNS names of the form `NAME.NETWORK`.
         addresses: Its static IPv4 addresses.  Its host gets them, so they need a lab that is made for the run.
         networks: The networks that it is on, each with its static IPv4 address there, or with "".
         volumes: What is mounted in it.
@@ -111,8 +128,19 @@ class Container:
     command: Sequence[str] | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     user: str = ""
+    group_add: Sequence[str] = ()
+    cap_add: Sequence[str] = ()
+    cap_drop: Sequence[str] = ()
+    no_new_privileges: bool = False
+    read_only: bool = False
+    shm_size: int = 0
+    sysctls: Mapping[str, str] = field(default_factory=dict)
+    init: str = ""
     working_dir: str = ""
     hostname: str = ""
+    domainname: str = ""
+    extra_hosts: Sequence[tuple[str, str]] = ()
+    qualified_names: Sequence[str] = ()
     addresses: Sequence[str] = ()
     networks: Mapping[str, str] = field(default_factory=dict)
     volumes: Sequence[Volume] = ()
@@ -123,7 +151,12 @@ class Container:
 
     def uploads(self) -> dict[str, str]:
         """The sources of its volumes, by their names among the server's programs."""
-        return {_upload_name(volume): volume.source for volume in self.volumes if os.path.exists(volume.source)}
+        return {_upload_name(volume): volume.source for volume in self._mounts() if os.path.exists(volume.source)}
+
+    def _mounts(self) -> list[Volume]:
+        if self.init:
+            return [*self.volumes, Volume(target=container_on_host.INIT, source=self.init, read_only=True)]
+        return list(self.volumes)
 
     def files(self, environment: Mapping[str, str]) -> dict[str, Callable[[], bytes]]:
         """What its host needs to run it with these further variables, like `ServerSpec.files`."""
@@ -133,7 +166,7 @@ class Container:
         }
 
     def _configuration(self, environment: Mapping[str, str]) -> dict[str, Any]:
-        volumes = [asdict(volume) | _origin(volume) for volume in self.volumes]
+        volumes = [asdict(volume) | _origin(volume) for volume in self._mounts()]
         return asdict(self) | {"environment": {**self.environment, **environment}, "volumes": volumes}
 
 
@@ -147,7 +180,7 @@ class Service:
         aliases: Its other names: `container_name`, `hostname`, and the aliases of its networks.
         ports: The container's ports that the file publishes or exposes.  None of them is published in a lab.
         depends_on: What has to be true of other services before it first starts.
-        restart: Compose's policy: `no`, `always`, `on-failure` or `unless-stopped`.
+        restart: Compose's policy: `no`, `always`, `on-failure`, `on-failure:COUNT` or `unless-stopped`.
         built_from: The same for all services whose images are built from one Dockerfile.  Empty without a `build`.
     """
 
@@ -182,7 +215,7 @@ def _origin(volume: Volume) -> dict[str, Any]:
     if volume.files:
         contents = {name: base64.b64encode(file.content).decode() for name, file in volume.files.items()}
         folders = {name: None for name, file in volume.files.items() if stat.S_ISDIR(file.mode)}
-        modes = {name: (file.mode & 0o777, -1, -1) for name, file in volume.files.items()}
+        modes = {name: (file.mode & 0o777, file.uid, file.gid) for name, file in volume.files.items()}
         return {"files": contents | folders, "attributes": modes}
     if not os.path.exists(volume.source):  # Docker makes an empty folder of a source that is missing
         return {"attributes": {}} if volume.source else {}

@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import Any, get_args
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.containers import Condition, HealthCheck, Service, Volume, exec_command
+from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume, exec_command
 from onethrone.harness.systems.images import config
 from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.packages.program_cache import Tree
@@ -104,10 +104,10 @@ def shared_volumes(spec: ServerSpec) -> list[Volume]:
     return [volume for volume in (spec.container.volumes if spec.container else ()) if volume.name]
 
 
-def addresses_by_host(system: System, hosts: Sequence[str], services: Sequence[str] = ()) -> dict[str, Sequence[str]]:
-    """The static addresses that the containers on these hosts need.  `services` are the hosts of its services."""
+def containers_by_host(system: System, hosts: Sequence[str], services: Sequence[str] = ()) -> dict[str, Container]:
+    """The containers on those of these hosts that have one.  `services` are the hosts of the system's services."""
     whole = WithServices(system, services)
-    return {host: container.addresses for host in hosts if (container := whole.server(host).container)}
+    return {host: container for host in hosts if (container := whole.server(host).container)}
 
 
 def why_no_data_faults(spec: ServerSpec) -> str:

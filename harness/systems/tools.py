@@ -58,6 +58,15 @@ def for_hosts(name: Name) -> Program:
     return Program(name, conda=name)
 
 
+def container_init() -> str:
+    """The path of a static init program for `init: true`, such as Docker's own, or "" if the machine has none."""
+    folders = [os.environ.get("PATH", ""), "/usr/libexec/docker", "/usr/lib/docker", "/usr/libexec/podman"]
+    for name in ("docker-init", "tini-static", "catatonit"):
+        if path := shutil.which(name, path=":".join(folders)):
+            return os.path.realpath(path)
+    return ""
+
+
 def _installed(name: Name) -> list[str]:
     for spelling in (name, "docker compose") if name == "docker-compose" else (name,):
         first, *others = spelling.split()

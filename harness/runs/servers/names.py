@@ -44,7 +44,8 @@ def records(cluster: Cluster, servers: Mapping[str, ServerSpec], asker: str) -> 
     """The request that gives the resolver of the host `asker` all names and addresses.  Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
-        own = filter(None, (server.hostname, *server.aliases, server.container.hostname if server.container else ""))
+        of_container = (server.container.hostname, *server.container.qualified_names) if server.container else ()
+        own = filter(None, (server.hostname, *server.aliases, *of_container))
         for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
             if not NAME.fullmatch(name):
                 remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."

@@ -78,7 +78,20 @@ def load(path: Path, settings: Mapping[str, str]) -> Config:
     notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
     notes += [f"the variable {name} is not set, so it is empty" for name in unset]
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
-    return Config(_with_binds(json.loads(resolved.stdout), path), json.loads(written.stdout or "{}"), variables, notes)
+    model = _with_binds(json.loads(resolved.stdout), path)
+    _drop_ignored_permissions(model)
+    return Config(model, json.loads(written.stdout or "{}"), variables, notes)
+
+
+def _drop_ignored_permissions(model: dict[str, Any]) -> None:
+    """Compose ignores the owner and the mode that a service gives to a secret or config, if that comes from a file."""
+    for key in ("secrets", "configs"):
+        from_files = [name for name, content in model.get(key, {}).items() if content.get("file")]
+        for service in model.get("services", {}).values():
+            for grant in service.get(key, ()):
+                if grant.get("source") in from_files:
+                    for permission in ("uid", "gid", "mode"):
+                        grant.pop(permission, None)
 
 
 def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:

@@ -24,6 +24,7 @@ import msgspec
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError, masking
 from onethrone.harness.common import files
+from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose import config, copies, keys, model, mounts, secrets
 from onethrone.harness.systems.compose.copies import Copy, Header
 from onethrone.harness.systems.compose.keys import NotedKey, Rule
@@ -188,6 +189,8 @@ def _assumptions(whole: Model, written: Mapping[str, Any], missing: Sequence[str
     for name, entry in whole.services.items():
         if entry.healthcheck and not (entry.healthcheck.test or entry.healthcheck.disable):
             yield f"`healthcheck` of {name} is ignored: it has no `test`, so the image's check keeps its own times"
+    if any(entry.init for entry in whole.services.values()) and not tools.container_init():
+        yield "`init` is ignored, because this machine has no docker-init; to get one, run: apt-get install tini"
     if built := dict.fromkeys(whole.image_of(name) for name, entry in whole.services.items() if entry.build):
         yield f"nothing is built: {join_with_and(list(built))} must exist already"
 
@@ -203,7 +206,7 @@ def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) ->
     except msgspec.ValidationError as error:
         raise UsageError(f"Onethrone cannot use this value: {error}", where=str(path)) from None
     except AttributeError:  # `config` prints tables where `findings` expects them, but a copy may hold anything
-        raise UsageError("its `networks` or `volumes` are no tables", where=str(path)) from None
+        raise UsageError("its `volumes` are no tables", where=str(path)) from None
     _refuse(path, [*refused, *_mount_problems(whole, saved), *_name_problems(whole)])
     containers = [own for name in whole.services for own in whole.containers_of(name)]
     if not 0 < len(containers) <= model.SERVICES_MAX:

@@ -4,7 +4,7 @@ A key is supported, harmless to ignore, ignored with a note, or refused.  A key 
 a newer Compose cannot bring in one that we ignore silently.  `KEY=PATTERN` is a rule for some values, and the first
 rule that fits counts.  A rule also covers the keys below its own.
 
->>> [rule_of(key, value)[1].treatment for key, value in [("cap_add", "SYS_ADMIN"), ("cap_add", "IPC_LOCK"), ("new", 1)]]
+>>> [rule_of(key, value)[1].treatment for key, value in [("cap_add", "SYS_ADMIN"), ("cap_add", "SYS_NICE"), ("new", 1)]]
 ['refused', 'noted', 'refused']
 """
 
@@ -15,6 +15,7 @@ from fnmatch import fnmatchcase
 from typing import Any, Literal, NamedTuple
 
 from onethrone.checker.plural import join_with_and
+from onethrone.harness.systems.container_on_host import ALLOWED_CAPABILITIES
 
 Treatment = Literal["supported", "harmless", "noted", "refused"]
 
@@ -32,38 +33,41 @@ UNKNOWN = Rule("refused", "Onethrone does not know this key, so it cannot tell w
 _DANGEROUS = "ALL SYS_ADMIN SYS_MODULE SYS_RAWIO SYS_BOOT SYS_TIME NET_ADMIN DAC_READ_SEARCH MAC_* BPF PERFMON SYSLOG"
 
 TABLE: tuple[tuple[str, Rule], ...] = (
+    ("extra_hosts=*host-gateway", Rule("noted", "containers cannot reach your machine")),
+    (" ".join(f"cap_add={name}" for name in ALLOWED_CAPABILITIES), SUPPORTED),
     (
         "image build command entrypoint environment env_file user working_dir hostname domainname container_name links "
         "depends_on healthcheck restart deploy.restart_policy.condition scale deploy.replicas ports expose ulimits "
         "stop_signal tmpfs secrets configs profiles extends networks.aliases volumes.source volumes.target "
         "volumes.read_only volumes.type=bind volumes.type=volume volumes.type=tmpfs /name /include /services "
-        "/secrets.file /secrets.environment /configs.file /configs.environment /configs.content networks.ipv4_address",
+        "/secrets.file /secrets.environment /configs.file /configs.environment /configs.content networks.ipv4_address "
+        "group_add cap_drop security_opt=no-new-privileges* read_only shm_size init extra_hosts sysctls.net.ipv4 "
+        "sysctls.net.core volumes.tmpfs volumes.volume.nocopy deploy.restart_policy.max_attempts",
         SUPPORTED,
     ),
     (
         "annotations attach develop labels label_file logging pull_refresh_after isolation cgroup_parent "
         "cgroup=private ipc=private ipc=shareable ipc=none network_mode=bridge network_mode=default runtime=runc "
-        "runtime=crun security_opt=no-new-privileges* oom_kill_disable oom_score_adj mem_reservation mem_swappiness "
+        "runtime=crun oom_kill_disable oom_score_adj mem_reservation mem_swappiness "
         "deploy.labels deploy.mode=replicated deploy.endpoint_mode deploy.placement deploy.update_config "
         "deploy.rollback_config deploy.resources.reservations.cpus deploy.resources.reservations.memory "
-        "networks.priority networks.gw_priority networks.driver_opts volumes.consistency volumes.bind volumes.tmpfs "
+        "networks.priority networks.gw_priority networks.driver_opts volumes.consistency volumes.bind "
         "volumes.volume.labels /version /networks /volumes.name /volumes.labels /volumes.driver=local /secrets.name "
         "/secrets.labels /configs.name /configs.labels /models",
         HARMLESS,
     ),
     (
         "mem_limit memswap_limit cpus cpuset cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period "
-        "cpu_rt_runtime pids_limit blkio_config storage_opt shm_size deploy.resources.limits",
+        "cpu_rt_runtime pids_limit blkio_config storage_opt deploy.resources.limits",
         Rule("noted", "a lab sets no limits on resources"),
     ),
     (
         " ".join(f"cap_add={name}" for name in _DANGEROUS.split()),
         Rule("refused", "with this capability, a container could undo faults or reach your machine"),
     ),
-    ("cap_add cap_drop security_opt group_add", Rule("noted", "every container gets the same default privileges")),
-    ("sysctls", Rule("noted", "containers get the kernel settings of their hosts")),
-    ("read_only", Rule("noted", "a container can always write to its own layer")),
-    ("init", Rule("noted", "the command runs without Docker's init process")),
+    ("cap_add=*", Rule("noted", "a lab does not grant this capability")),
+    ("security_opt=*", Rule("noted", "every container gets the same seccomp filter, and no AppArmor or SELinux")),
+    ("sysctls", Rule("noted", "a lab sets only the sysctls net.ipv4.* and net.core.*")),
     ("tty stdin_open", Rule("noted", "a container has no terminal and no input")),
     ("platform", Rule("noted", "images are fetched for this machine's architecture")),
     ("pull_policy", Rule("noted", "an image is fetched once, and then cached")),
@@ -73,12 +77,11 @@ TABLE: tuple[tuple[str, Rule], ...] = (
     ),
     ("deploy.mode", Rule("noted", "the service runs once, unless it has replicas")),
     ("dns dns_opt dns_search", Rule("noted", "containers use the lab's resolver")),
-    ("extra_hosts external_links", Rule("noted", "only names that stand for services resolve")),
+    ("external_links", Rule("noted", "only names that stand for services resolve")),
     (
         "networks.ipv6_address networks.link_local_ips networks.mac_address mac_address networks.interface_name",
         Rule("noted", "each host of the lab has one interface, with IPv4"),
     ),
-    ("volumes.volume.nocopy", Rule("noted", "a volume starts with what the image has at its path")),
     (
         "/volumes.external /volumes.driver /volumes.driver_opts",
         Rule("noted", "a run gets a new volume, and never reads or writes yours"),

@@ -15,14 +15,18 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, field
 
+from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose.mounts import Tree
 from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
+from onethrone.nemesis.injector.network.names import NAME
 
 HOSTNAME_MAX = 63
 SERVICES_MAX = 64
 """Maximum number of containers of a project."""
 _POLICIES = {"none": "no", "any": "always"}
+_TMPFS_OPTION = re.compile(r"size=\d+[kmgKMG%]?|mode=[0-7]+|[ug]id=\d+|exec|ro")
+_NETWORK_SYSCTL = re.compile(r"net\.(ipv4|core)(\.[\w-]+)+", re.ASCII)
 
 Name = Annotated[str, Meta(pattern=r"^\w[\w.-]{0,199}\Z")]
 Count = Annotated[int, Meta(ge=0, le=10_000)]
@@ -32,11 +36,22 @@ class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a table does not declare is dropped, so it does not reach a run's copy either."""
 
 
+class _TmpfsOptions(_Table, frozen=True):
+    size: int = 0
+    mode: int = 0
+
+
+class _VolumeOptions(_Table, frozen=True):
+    nocopy: bool = False
+
+
 class Mount(_Table, frozen=True):
     type: str
     target: str
     source: str = ""
     read_only: bool = False
+    tmpfs: _TmpfsOptions = _TmpfsOptions()
+    volume: _VolumeOptions = _VolumeOptions()
 
 
 class Grant(_Table, frozen=True):
@@ -44,6 +59,19 @@ class Grant(_Table, frozen=True):
 
     source: str
     target: str = ""
+    uid: int = -1
+    gid: int = -1
+    mode: int | Annotated[str, Meta(pattern=r"^(0o)?[0-7]+\Z")] = 0o444
+    """Newer releases of Compose print it as octal text."""
+
+
+class _GrantMount(Mount, frozen=True, kw_only=True):
+    grant: Grant
+
+    def file(self, text: str) -> File:
+        """The file in the container, if the secret or config has this content."""
+        mode = int(self.grant.mode, 8) if isinstance(self.grant.mode, str) else self.grant.mode
+        return File(stat.S_IFREG | mode & 0o777, text.encode(errors="surrogateescape"), self.grant.uid, self.grant.gid)
 
 
 class Content(_Table, frozen=True):
@@ -73,6 +101,10 @@ class _Network(_Table, frozen=True):
     ipv6_address: str = ""
 
 
+class _NetworkDefinition(_Table, frozen=True):
+    name: str = ""
+
+
 class _Port(_Table, frozen=True):
     target: int
     protocol: str = "tcp"
@@ -85,6 +117,7 @@ class _Limit(_Table, frozen=True):
 
 class _RestartPolicy(_Table, frozen=True):
     condition: str = ""
+    max_attempts: int = 0
 
 
 class _Placement(_Table, frozen=True):
@@ -112,6 +145,14 @@ class Entry(_Table, frozen=True):
     command: list[str] | None = None
     environment: dict[str, str | None] = field(default_factory=dict)
     user: str = ""
+    group_add: list[str] = field(default_factory=list)
+    cap_add: list[str] = field(default_factory=list)
+    cap_drop: list[str] = field(default_factory=list)
+    security_opt: list[str] = field(default_factory=list)
+    read_only: bool = False
+    shm_size: int = 0
+    sysctls: dict[str, str] = field(default_factory=dict)
+    init: bool = False
     working_dir: str = ""
     hostname: str = ""
     domainname: str = ""
@@ -155,6 +196,7 @@ class Model(_Table, frozen=True):
 
     name: Name
     services: dict[Name, Entry] = field(default_factory=dict)
+    networks: dict[str, _NetworkDefinition | None] = field(default_factory=dict)
     secrets: dict[str, Content] = field(default_factory=dict)
     configs: dict[str, Content] = field(default_factory=dict)
 
@@ -187,6 +229,25 @@ class Model(_Table, frozen=True):
             yield from (alias for target, _, alias in links if target == service)
             yield from (alias for alias, _, address in hosts if address in entry.addresses)
 
+    def qualified_names_of(self, service: str, number: int) -> Iterator[str]:
+        """Docker also resolves each alias with the name of a network after it, as in `db.shop_default`."""
+        for key in self.services[service].networks:
+            network = (self.networks.get(key) or _NetworkDefinition()).name or f"{self.name}_{key}"
+            names = (f"{alias}.{network}".lower() for alias in self.aliases_of(service, number))
+            yield from filter(NAME.fullmatch, names)
+
+    def extra_hosts_of(self, service: str) -> Iterator[tuple[str, str]]:
+        """The names and addresses for its /etc/hosts.
+
+        The name of a service is left to DNS.  Its address here is usually that of the user's machine, with a published
+        port, and a lab has neither.
+        """
+        known = {alias for name in self.services for alias in self.aliases_of(name, 1)}
+        for text in self.services[service].extra_hosts:
+            name, _, address = text.partition("=")
+            if address != "host-gateway" and (name not in known or address.startswith("127.")):
+                yield name, address
+
     def mounts_of(self, service: str) -> Iterator[tuple[str, Mount, Content]]:
         """All that it mounts, with its key.  The `Content` is empty unless it comes from the controller."""
         entry = self.services[service]
@@ -201,7 +262,8 @@ class Model(_Table, frozen=True):
         for key, grants, contents, folder in tables:
             for grant in grants:
                 target = posixpath.join(folder, grant.target or grant.source)
-                yield key, Mount("bind", target, grant.source, read_only=True), contents.get(grant.source, Content())
+                mount = _GrantMount("bind", target, grant.source, read_only=True, grant=grant)
+                yield key, mount, contents.get(grant.source, Content())
 
 
 def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, Service]:
@@ -210,7 +272,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
     return {
         own: Service(
             name=own,
-            container=_container(model, name, own, volumes[name], path),
+            container=_container(model, name, number, volumes[name], path),
             aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
             depends_on={
@@ -226,8 +288,8 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
     }
 
 
-def _container(model: Model, name: str, own: str, volumes: list[Volume], path: str) -> Container:
-    entry = model.services[name]
+def _container(model: Model, name: str, number: int, volumes: list[Volume], path: str) -> Container:
+    entry, own = model.services[name], model.containers_of(name)[number - 1]
     return Container(
         image=model.image_of(name),
         build=shlex.join(["docker", "compose", "-f", path, "build"]) if entry.build else "",
@@ -235,8 +297,19 @@ def _container(model: Model, name: str, own: str, volumes: list[Volume], path: s
         command=None if entry.command is None else tuple(entry.command),
         environment={key: value for key, value in entry.environment.items() if value is not None},
         user=entry.user,
+        group_add=tuple(entry.group_add),
+        cap_add=tuple(name.upper().removeprefix("CAP_") for name in entry.cap_add),
+        cap_drop=tuple(name.upper().removeprefix("CAP_") for name in entry.cap_drop),
+        no_new_privileges=any(re.fullmatch("no-new-privileges([:=]true)?", option) for option in entry.security_opt),
+        read_only=entry.read_only,
+        shm_size=entry.shm_size,
+        sysctls={key: value for key, value in entry.sysctls.items() if _NETWORK_SYSCTL.fullmatch(key)},
+        init=tools.container_init() if entry.init else "",
         working_dir=entry.working_dir,
         hostname=entry.hostname or own[:HOSTNAME_MAX],
+        domainname=entry.domainname,
+        extra_hosts=tuple(model.extra_hosts_of(name)),
+        qualified_names=tuple(dict.fromkeys(model.qualified_names_of(name, number))),
         addresses=tuple(address for address in entry.addresses if ":" not in address),
         networks={name: one.ipv4_address if one else "" for name, one in entry.networks.items()},
         volumes=tuple(volumes),
@@ -262,9 +335,8 @@ def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]
     volumes: dict[str, list[Volume]] = {name: [] for name in model.services}
     for name, mount, content in mounts:
         tree = trees.get(content.file, {})
-        if mount.type == "bind" and not content.file:
-            text = secrets.get(content.environment, content.content)
-            tree = {".": File(stat.S_IFREG | 0o444, text.encode(errors="surrogateescape"))}
+        if isinstance(mount, _GrantMount) and not content.file:
+            tree = {".": mount.file(secrets.get(content.environment, content.content))}
         source = "" if tree else content.file
         is_folder = stat.S_ISDIR(tree["."].mode) if tree else not os.path.isfile(source)
         place = mount.source + suffix[name]
@@ -279,9 +351,23 @@ def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]
                 name=label if is_shared else "",
                 read_only=mount.read_only,
                 tmpfs=mount.type == "tmpfs",
+                tmpfs_options=tuple(_tmpfs_options(model.services[name], mount)),
+                nocopy=mount.volume.nocopy,
             )
         )
     return volumes
+
+
+def _tmpfs_options(entry: Entry, mount: Mount) -> Iterator[str]:
+    """The options that a lab obeys, from the short syntax under `tmpfs` or the long one under `volumes`."""
+    for text in entry.tmpfs:
+        target, _, options = text.partition(":")
+        if target == mount.target:
+            yield from filter(_TMPFS_OPTION.fullmatch, options.split(","))
+    if mount.tmpfs.size:
+        yield f"size={mount.tmpfs.size}"
+    if mount.tmpfs.mode:
+        yield f"mode={mount.tmpfs.mode:o}"
 
 
 def target_of(mount: Mount) -> str:
@@ -297,7 +383,10 @@ def _ports(entry: Entry) -> Iterator[int]:
 
 
 def _restart(entry: Entry) -> str:
-    policy = entry.deploy.restart_policy.condition or entry.restart.partition(":")[0] or "no"
+    deployed = entry.deploy.restart_policy
+    if deployed.condition == "on-failure" and deployed.max_attempts:
+        return f"on-failure:{deployed.max_attempts}"
+    policy = deployed.condition or entry.restart or "no"
     return _POLICIES.get(policy, policy)
 
 

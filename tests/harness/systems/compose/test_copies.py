@@ -78,7 +78,7 @@ def test_a_forged_copy_is_refused(tmp_path: Path, service: dict[str, Any], mount
 
 def test_a_copy_without_tables_is_refused(tmp_path: Path) -> None:
     path = write_copy(tmp_path / "compose.yaml", {})
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"networks": 3}))
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"volumes": 3}))
     with pytest.raises(UsageError, match="no tables"):
         file.read(path)
 

@@ -107,6 +107,10 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         user="5:6",
         working_dir="/srv",
         hostname="pg",
+        domainname="example.test",
+        qualified_names=tuple(
+            f"{name}.shop_back" for name in ("db", "primary", "pg", "pg.example.test", "store", "linked", "fixed")
+        ),
         addresses=("10.9.0.2",),
         networks={"back": "10.9.0.2"},
         healthcheck=HealthCheck(test=("/bin/sh", "-c", "true"), interval_s=90, timeout_s=0.5),
@@ -114,13 +118,13 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         stop_signal="SIGINT",
     )
     assert set(db.aliases) == {"primary", "pg", "pg.example.test", "store", "linked", "fixed"}
-    assert (db.ports, db.restart) == ((80, 70, 71), "on-failure")
+    assert (db.ports, db.restart) == ((80, 70, 71), "on-failure:3")
     volumes = {volume.target: volume for volume in db.container.volumes}
     assert [volumes[target] for target in ("/data", "/own", "/anonymous", "/run")] == [
         Volume(target="/data", name="data"),
         Volume(target="/own"),
         Volume(target="/anonymous"),
-        Volume(target="/run", tmpfs=True),
+        Volume(target="/run", tmpfs=True, tmpfs_options=("size=1m",)),
     ]
     assert volumes["/conf"].files.keys() == {".", "empty", "run.sh"}
     assert volumes["/conf"].files["run.sh"] == File(0o100700, b"#!/bin/sh")
@@ -144,6 +148,47 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
     monkeypatch.setenv("TAG", "another")
     assert file.read(copy) == project
     assert file.read(copy_of(file.read(copy), tmp_path / "rerun")) == project
+
+
+TUNED = """
+services:
+  db:
+    image: db
+    cap_add: [cap_ipc_lock, SYS_NICE]
+    cap_drop: [net_raw]
+    security_opt: ["no-new-privileges:true"]
+    group_add: [5]
+    read_only: true
+    shm_size: 1m
+    sysctls: [net.core.somaxconn=511, kernel.shmmni=1]
+    extra_hosts: ["outside:192.0.2.1", "job:192.168.1.5", "machine:host-gateway"]
+    volumes:
+      - {type: tmpfs, target: /sized, tmpfs: {size: 1k, mode: 0o750}}
+      - {type: volume, target: /empty, volume: {nocopy: true}}
+    configs: [{source: inline, uid: "7", gid: "8", mode: 0o400}]
+    secrets: [{source: from-file, uid: "7", mode: 0o400}]
+  job: {image: job, deploy: {restart_policy: {condition: on-failure, max_attempts: 2}}}
+networks: {default: {name: ours}}
+configs: {inline: {content: text}}
+secrets: {from-file: {file: ./key}}
+"""
+
+
+def test_privileges_kernel_settings_and_mount_options_reach_the_container_and_the_copy(tmp_path: Path) -> None:
+    project = read(tmp_path / "mine", {"compose.yaml": TUNED, "key": "Zq8vX2mK7pLw4"})
+    db = project.services["db"].container
+    assert (db.cap_add, db.cap_drop, db.no_new_privileges) == (("IPC_LOCK", "SYS_NICE"), ("NET_RAW",), True)
+    assert (db.group_add, db.read_only, db.shm_size) == (("5",), True, 1 << 20)
+    assert (db.sysctls, db.extra_hosts) == ({"net.core.somaxconn": "511"}, (("outside", "192.0.2.1"),))
+    assert "db.ours" in db.qualified_names
+    volumes = {volume.target: volume for volume in db.volumes}
+    assert (volumes["/sized"].tmpfs_options, volumes["/empty"].nocopy) == (("size=1024", "mode=750"), True)
+    assert volumes["/inline"].files["."] == File(0o100400, b"text", 7, 8)
+    assert volumes["/run/secrets/from-file"].files["."] == File(0o100444, b"Zq8vX2mK7pLw4")
+    assert project.services["job"].restart == "on-failure:2"
+    ignored = [note.split("`")[1] for note in project.notes]
+    assert ignored == ["cap_add: SYS_NICE", "extra_hosts: machine=host-gateway", "sysctls"]
+    assert file.read(copy_of(project, tmp_path / "run")) == project
 
 
 def test_only_a_file_with_a_default_name_gets_the_override(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -106,12 +106,49 @@ def test_root_in_a_container_cannot_undo_a_fault_or_reach_a_device(tmp_path: Pat
         "mknod /tmp/disk b 8 0",
         "head -c1 /zero",
         "echo 1 > /proc/sys/net/ipv4/ip_forward",
-        "echo >> /etc/hosts",
         "hostname other",
         "unshare -U true",
     ]
     script = "; ".join(f"if ({attempt}) >/dev/null 2>&1; then echo '{attempt}'; fi" for attempt in attempts)
-    assert installed(tmp_path).shell(f"{script}; grep CapBnd /proc/1/status") == "CapBnd:\t00000000a00405fb"
+    assert installed(tmp_path).shell(f"{script}; grep CapBnd /proc/1/status") == "CapBnd:\t00000000a00425fb"
+
+
+def test_a_container_has_its_own_files_in_etc_and_each_start_renews_them(tmp_path: Path) -> None:
+    of_machine = Path("/etc/hosts").read_text()
+    names = {"hostname": "db", "domainname": "example.test", "extra_hosts": [("outside", "192.0.2.1")]}
+    thing = installed(tmp_path, addresses=["10.9.0.2"], **names)
+    script = "echo 10.9.0.3 added >> /etc/hosts; echo $(hostname -f) $(getent hosts outside added); ls /.dockerenv"
+    assert thing.shell(script) == "db.example.test 192.0.2.1 outside 10.9.0.3 added\n/.dockerenv"
+    assert thing.shell("tail -1 /etc/hosts") == "10.9.0.2\tdb.example.test db"
+    assert Path("/etc/hosts").read_text() == of_machine
+
+
+def test_the_keys_for_privileges_and_mounts_take_effect(tmp_path: Path) -> None:
+    volumes = [
+        Volume(target="/data", nocopy=True),
+        Volume(target="/root", tmpfs=True),
+        Volume(target="/sized", tmpfs=True, tmpfs_options=["size=8m", "mode=750", "uid=1001", "exec"]),
+    ]
+    privileges = {"cap_drop": ["ALL"], "cap_add": ["IPC_LOCK", "SYS_NICE"], "no_new_privileges": True}
+    thing = installed(tmp_path, group_add=["app", "7"], read_only=True, shm_size=1 << 20, volumes=volumes, **privileges)
+    expected = {
+        "grep CapBnd /proc/1/status": "CapBnd: 0000000000004400",  # outside a lab, NET_BIND_SERVICE stays
+        "grep NoNewPrivs /proc/1/status": "NoNewPrivs: 1",
+        "id -G | xargs -n1 | sort -n": "0 7 1001",
+        "touch /tmp/file": "touch: /tmp/file: Read-only file system",
+        "ls /data": "",
+        "stat -c '%a %u' /root /sized": "755 0 750 1001",
+        "grep -E ' /(root|sized) ' /proc/mounts | grep noexec | cut -d' ' -f2": "/root",
+        "df -k /dev/shm /sized | awk 'NR > 1 { print $2 }'": "1024 8192",
+    }
+    output = thing.shell("; ".join(f"echo [$({command} 2>&1)]" for command in expected))
+    assert output.splitlines() == [f"[{value}]" for value in expected.values()]
+
+
+def test_with_an_init_program_the_command_is_its_child(tmp_path: Path) -> None:
+    (init := tmp_path / "init").write_text('#!/bin/sh\nshift; "$@"; exit\n')
+    init.chmod(0o755)
+    assert installed(tmp_path, init=str(init)).shell("echo $PPID $(cat /proc/1/comm)") == "1 docker-init"
 
 
 def test_reopening_stdout_does_not_empty_the_log(tmp_path: Path) -> None:
