@@ -103,7 +103,7 @@ def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(box: Sandbo
     first, *_, end = read(run)
     assert [entry["role"] for entry in first.value["ensemble"].values()] == ["participant"] * 3 + ["service"] * 2
     assert end.value["services"] == {"agent": {"host": "agent"}, "setup": {"host": "setup"}}
-    assert result.stderr.index("etcd1 (n1) is healthy") < result.stderr.index("starting the service agent")
+    assert result.stderr.index("etcd1 is healthy") < result.stderr.index("starting the service agent")
     assert (run / "services/setup/service.log").read_text() == "configured\n"
     assert [path.name for path in config.iterdir()] == ["setup.sh"]
     answers = (run / "services/agent/service.log").read_text().splitlines()
