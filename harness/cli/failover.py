@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 import click
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Option, UsageError
 from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
@@ -25,7 +25,7 @@ from onethrone.harness.cli.options import (
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import Progress, current
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import candidate_options, system_option
+from onethrone.harness.plan import candidate_options, run_length, system_option
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.hosts import HostsPlan, on_hosts
 from onethrone.harness.plan.options import Options
@@ -145,6 +145,9 @@ def failover(
         plan = _from_options(options, given, faults, rounds, budget_s)
     plan = _with_each_run(plan, lambda run: overridden(run, options))
     check(plan, before)
+    if rounds is None and not resume:
+        for _, run in plan.systems:
+            run_length.refuse_if_too_slow(run, system_of(run), way_out=Option("rounds", "1"))
     plan = _with_each_run(plan, lambda run: with_consent(run, options))
     run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
     plan = plan if resume else _with_copies(plan, run_folder)

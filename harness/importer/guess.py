@@ -54,7 +54,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.report.changes.incident_file import Gap, Incident
 from onethrone.harness.report.incident.incident_words import QUOTE_MAX
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import oldest_releases, registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, HINT_KINDS, STORES
 from onethrone.harness.systems.logs.log_parsing import failure_kind, printable, shorten
@@ -721,6 +721,6 @@ def _plan(run: RunOp) -> tuple[Plan | None, str]:
     if not version:
         return plan, f"The logs name no release. {remark}"
     settings = registry.with_version(None, system, version) if registry.has_releases(system) else None
-    if settings is None or settings.problems():
+    if settings is None or settings.problems() or not oldest_releases.supported(registry.load(system), [version]):
         return plan, f"{title} {version} cannot be fetched, so the plan has the default release. {remark}"
     return plan.replace(system_settings=settings), remark

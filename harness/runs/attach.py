@@ -29,9 +29,10 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import find_server_on_host, programs, script_on_host
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import oldest_releases, registry, running_releases
 from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, Script, SupportsAttach
 from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec
+from onethrone.harness.systems.running_releases import OldServer
 from onethrone.nemesis.formatting import join_names
 
 LOG_STREAMER, POLLER = "log", "asker"
@@ -46,14 +47,36 @@ def attach(plan: Plan, cluster: Cluster, directory: str, *, dry_run: bool) -> tu
     for host, server in () if dry_run else servers.items():
         env = {"ONETHRONE_PORTS": " ".join(map(str, server.listens))}
         servers[host] = replace(server, run=partial(run_script, cluster, host, plan.hosts.directory, env))
-    config = planned.read_configuration(servers)
+    old = _old_server(plan.system, servers)
+    try:
+        config = planned.read_configuration(servers)
+    except UsageError as error:
+        if old:
+            raise old.explain(error) from None
+        raise
     nodes = {
         host: Node(host, config.sids[host], _address(host, config.addresses.get(host, ""), cluster), directory)
         for host in sorted(servers, key=config.sids.__getitem__)
     }
     ensemble = Ensemble(nodes, config.observers, config.groups, config.weights)
     system = registry.create(plan.system, config.settings, ensemble)
-    return AttachedSystem(system, ensemble, servers, config), ensemble
+    return AttachedSystem(system, ensemble, servers, config, old.warnings if old else ()), ensemble
+
+
+def _old_server(system: str, servers: Mapping[str, RunningServer]) -> OldServer | None:
+    """The first server whose recent log shows a release that is older than the system supports."""
+    declared = oldest_releases.of_class(registry.load(system))
+    if not declared:
+        return None
+    try:
+        log_format = registry.log_format(system)
+    except UsageError:  # its log names no release that we could read
+        return None
+    backlogs = signals.thread_map(lambda server: server.backlog(), servers.values())
+    for host, lines in zip(servers, backlogs, strict=True):
+        if old := running_releases.find(host, lines, log_format, declared):
+            return old
+    return None
 
 
 def _address(host: str, configured: str, cluster: Cluster) -> str:

@@ -17,7 +17,7 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
-from onethrone.harness.plan import generator, trust
+from onethrone.harness.plan import generator, run_length, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, system_of
@@ -61,6 +61,7 @@ def dry_run(plan: Plan, *, foreign: bool = False, verbose: bool = False) -> DryR
     spec_with_services(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = locate_system(plan, directory, connect=not foreign)
+    run_length.refuse_if_too_slow(plan, system)
     if fixed_schedule is not None:
         generator.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
     if isinstance(system, AttachedSystem) or not plan.attach.enabled:
@@ -83,6 +84,7 @@ def dry_run(plan: Plan, *, foreign: bool = False, verbose: bool = False) -> DryR
     if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
     lines += [f"Note: {line}." for line in system.profile().assumptions]
+    lines += [f"{line}." for line in run_length.warnings(plan, system)]
     lines += [f"The run cannot test {line}." for line in run_schedule.untestable(plan, system, ensemble).reasons]
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")

@@ -190,11 +190,12 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
     progress.announce(f"booting the services of {Path(file.compose).name} once, to see what they are")
     named = [each for each in compose.formats() if file.system in ("", each.name)]
     formats = [each for each in compose.formats() if any(each is one or decides(each, one) for one in named)]
+    logs = {name: ServiceLog(name, formats) for name in guess.in_order(project.services)}
     with (
         progress.working("the first boot", at_most_s=ELECTION_S + plan.time.start_s),
+        document.blaming_old_releases(logs),
         _deployed(plan, Progress(quiet=True)) as lab,
     ):
-        logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
         if file.in_force.command and file.sources("leads"):
             return Recognized(list(file.members), file.system, _own_settings(lab, file, project, path)), True
         trial, began = _trial(lab, file, project), time.monotonic()
@@ -210,6 +211,7 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
         if keys.lacks_something:  # a server that has just joined may not have answered yet
             time.sleep(AGAIN_S)
             keys = _recognized(lab, tier, logs, file, project)
+        document.require_settings(keys, file, path, logs, failed)
         document.require_deciders(tier, keys, path, logs, failed)
         # A service that has failed may have been one more member.  With another image it is none, like a dashboard.
         image = {name: one.container.image for name, one in project.services.items()}

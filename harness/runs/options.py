@@ -38,6 +38,7 @@ from onethrone.harness.plan import (
     custom,
     guessed_release,
     originals,
+    run_length,
     speedup,
     system_option,
     toml_document,
@@ -422,10 +423,12 @@ def source_plan(
 
 
 def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
-    """The plan with a name and a time limit.  Raises UsageError with everything that is wrong with it."""
+    """The plan with a name and its default time limit.  Raises UsageError with everything that is wrong with it."""
     system = plans.system_of(checks.check(plan, where))
-    time = msgspec.structs.replace(plan.time, limit_s=plans.time_limit_s(plan, system))
-    return checks.check(plan.replace(name=plan.name or system.profile().name, time=time), where)
+    # The timeouts of attached servers are not known yet.  And a limit of hours must not look like the user's choice.
+    if not (plan.attach.enabled or run_length.is_too_slow(plan, system)):
+        plan = plan.with_key("time.limit_s", plans.time_limit_s(plan, system))
+    return checks.check(plan.replace(name=plan.name or system.profile().name), where)
 
 
 def _with_spares(plan: plans.Plan, where: Path | str) -> plans.Plan:

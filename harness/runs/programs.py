@@ -25,7 +25,7 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import DeadlinePassed, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.user_dirs import PROGRAM_LINKS
@@ -35,6 +35,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.container_on_host import NOT_STARTED
 from onethrone.harness.systems.interface import Program, ServerSpec, System
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.packages import program_cache
 from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
@@ -49,6 +50,8 @@ _PROBLEMS = {
     "import": "{name} cannot be imported: {detail}",
     "no-user": "there is no user {user} to run the commands",
 }
+VERSION_S = 10.0
+"""Maximum seconds for a program to print its version."""
 UNRUNNABLE_CODES = (126, 127)
 """The exit codes of a shell, or of the loader, that cannot run or cannot find a program."""
 
@@ -147,6 +150,7 @@ def installed(
         _fetch(list(fetching.values()), pins, stack)
         _upload(fetching, progress)
         _check(hosts)
+        _check_versions(remotes, hosts, system)
         _check_containers({name: host for name, host in hosts.items() if system.server(name).container})
         yield hosts
 
@@ -255,6 +259,23 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
         lines = [f"{', '.join(dict.fromkeys(names))}: {problem}" for (problem, _), names in by_problem.items()]
         remedies = dict.fromkeys(remedy for _, remedy in by_problem if remedy)
         raise UnavailableProgram("\n".join(lines), remedy="\n  ".join(remedies))
+
+
+def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostPrograms], system: System) -> None:
+    """Raises UsageError if a program that is installed or uploaded says that it is older than the system supports."""
+    checks = [(host, oldest) for host in hosts for oldest in system.server(host).version_checks]
+
+    def output_of(check: tuple[str, OldestRelease]) -> str:
+        host, oldest = check
+        variables = [f"{name}={value}" for name, value in hosts[host].environment.items()]
+        command = ["env", *variables, "sh", "-c", oldest.command]
+        try:
+            return remotes[host].run(command, deadline_s=VERSION_S, check=False, idempotent=True).text
+        except DeadlinePassed:  # a wrapper that ignores its arguments may still start a good server
+            return ""
+
+    for (host, oldest), output in zip(checks, signals.thread_map(output_of, checks, CONNECTING_AT_ONCE), strict=True):
+        oldest.require_output(output, where=host)
 
 
 def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:

@@ -67,7 +67,7 @@ from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.common.rerun import confirm_command
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
-from onethrone.harness.plan import custom, generator, latency
+from onethrone.harness.plan import custom, generator, latency, run_length
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
@@ -292,6 +292,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         generator.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
+        run_length.refuse_if_too_slow(plan, system_of(plan))
         run_schedule.draw(plan.with_key("nemesis.scenarios", None), system_of(plan), set(BACKENDS))
     return schedule
 
@@ -379,7 +380,10 @@ class _Run:
                 faults = LiveFaults(plan, system, ensemble, capabilities)
                 schedule, capabilities = faults.schedule, faults.capabilities
             else:
+                run_length.refuse_if_too_slow(plan, system)  # attached servers have only now shown their timeouts
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
+                for line in run_length.warnings(plan, system):
+                    progress.announce(line)
                 if fixed_schedule is None:
                     self.about_draw = run_schedule.describe_draw(plan, system, ensemble, capabilities)
                     for line in run_schedule.lost_on_hosts(plan, system, ensemble, capabilities):

@@ -16,9 +16,11 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
+
+import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
@@ -35,6 +37,7 @@ from onethrone.harness.systems.interface import (
     System,
 )
 from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
+from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import KINDS
 
 WHERE = "[attach]"
@@ -134,6 +137,7 @@ class ConfiguredServers:
         leader_groups: With many leaders, the groups that the run judges.
         client_ports: Each server's port for clients, by host, if `settings` does not have it.
         peer_ports: The TCP ports on which the servers reach each other, if `settings` does not have them all.
+        setting_names: By setting, its name in the servers' own configuration.  Messages use that name.
     """
 
     settings: Any
@@ -146,6 +150,7 @@ class ConfiguredServers:
     leader_groups: Sequence[GroupCreated] = ()
     client_ports: Mapping[str, int] = field(default_factory=dict)
     peer_ports: Collection[int] = ()
+    setting_names: Mapping[str, str] = field(default_factory=dict)
 
 
 @runtime_checkable
@@ -176,17 +181,24 @@ class AttachedSystem:
         ensemble: Who they are.
         running: Their processes, by host.
         configured: What their configuration says.
+        warnings: What a run should say first, such as that their release is too old.
     """
 
     Settings: Any = None
 
     def __init__(
-        self, system: System, ensemble: Ensemble, running: Mapping[str, RunningServer], configured: ConfiguredServers
+        self,
+        system: System,
+        ensemble: Ensemble,
+        running: Mapping[str, RunningServer],
+        configured: ConfiguredServers,
+        warnings: Sequence[str] = (),
     ) -> None:
         self._system = system
         self._ensemble = ensemble
         self._running = running
         self._configured = configured
+        self._warnings = warnings
         self.leader_groups = configured.leader_groups
 
     def profile(self) -> Profile:
@@ -200,6 +212,7 @@ class AttachedSystem:
             ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
             clients=None,
+            assumptions=tuple(dict.fromkeys([*self._warnings, *profile.assumptions])),
             features=dataclasses.replace(profile.features, survives_power_cut=False),
         )
 
@@ -224,6 +237,15 @@ class AttachedSystem:
             unwrap=server.unwrap,
             poller=server.poller,
         )
+
+    def other_settings(self) -> Iterator[NumericSetting]:
+        """Implements `HasOtherSettings`: those that the servers have."""
+        settings = self._configured.settings
+
+        def system_with(key: str, value: float) -> System:
+            return type(self._system)(msgspec.structs.replace(settings, **{key: value}), self._ensemble)
+
+        return numeric_settings(msgspec.structs.asdict(settings), system_with, self._configured.setting_names)
 
     def backlog(self, host: str) -> Sequence[str]:
         """The last lines of the server's own log."""

@@ -9,7 +9,8 @@ runs nothing itself.  It describes the system with two methods:
 Both return plain values, so systems compose.  A mixed ensemble takes each host's value from another system (`mixed`).
 A lease takes it from the store or from a candidate (`lease.system`).  Attaching swaps its command (`attached`).
 
-Three protocols are optional: `SupportsAttach`, `SupportsImport` and `Versioned`.
+Three protocols are optional: `SupportsAttach`, `SupportsImport` and `Versioned`.  So is the class attribute
+`OLDEST_RELEASES`, a tuple of `OldestRelease`.
 
 The rules:
 
@@ -40,6 +41,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.members import Reconfiguration
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Application, Clients, Connect
 
@@ -699,6 +701,8 @@ class ServerSpec:
             `data_dir="container/data"`, faults hit its volumes and its writable layer.
         aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
         startup: What it waits for, and what restarts it.
+        version_checks: The oldest releases whose `command` has to run on its host, because we do not know which
+            version its program has.  An older one is refused before any server starts.
     """
 
     identity: str
@@ -732,6 +736,7 @@ class ServerSpec:
     container: Container | None = None
     aliases: Sequence[str] = ()
     startup: Startup = field(default_factory=Startup)
+    version_checks: Sequence[OldestRelease] = ()
 
     @property
     def argv(self) -> list[str]:

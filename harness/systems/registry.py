@@ -28,7 +28,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
-from onethrone.harness.systems import catalog, conformance, kubernetes_files
+from onethrone.harness.systems import catalog, conformance, kubernetes_files, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.logs.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
@@ -215,6 +215,7 @@ def load(name: str) -> type[System]:
 def create(name: str, settings: SystemSettings | None, ensemble: Ensemble) -> System:
     """Instantiate a system for an ensemble.  With `settings` None it has its defaults.  Raises UsageError."""
     plug_in = load(name)
+    oldest_releases.require_for_settings(plug_in, settings)
     with conformance.user_code(f"creating {name!r}", plug_in.__module__):
         system = plug_in(plug_in.Settings() if settings is None else settings, ensemble)
     if not plug_in.__module__.startswith(f"{__package__}."):  # commands read a profile before they check their plan

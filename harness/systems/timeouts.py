@@ -20,13 +20,16 @@ The rules:
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Annotated, TypeVar, get_args, get_origin
+from functools import partial
+from typing import Annotated, NamedTuple, Protocol, TypeVar, get_args, get_origin, runtime_checkable
 
 import msgspec
 
-from onethrone.harness.common import toml
-from onethrone.harness.systems.interface import SystemSettings
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations, toml
+from onethrone.harness.systems.interface import System, SystemSettings
 
 SPEEDUP_MAX = 1000
 """The range of the option ends here, too."""
@@ -75,3 +78,58 @@ def divided(settings: Settings, speedup: float) -> Settings:
         value = round(own / factor, 6)
         changes[name] = type(own)(math.floor(value) if isinstance(shortest, int) else value)
     return msgspec.structs.replace(settings, **changes)
+
+
+# ---- naming the timeout that makes a run too long (`harness.plan.run_length`) ----------------------------------------
+
+
+class NumericSetting(NamedTuple):
+    """A setting that may be a timeout."""
+
+    description: str
+    """Its name and value as the user knows them, such as "tickTime is 2000 (2 s)"."""
+    value: float
+    system_with: Callable[[float], System]
+    """Creates the same system with another value of this setting.  Raises UsageError."""
+
+
+@runtime_checkable
+class HasOtherSettings(Protocol):
+    """A `System` whose timing also follows from settings that are not in the plan, such as those of running servers."""
+
+    def other_settings(self) -> Iterable[NumericSetting]:
+        """Lists those settings."""
+
+
+def numeric_settings(
+    values: Mapping[str, object], system_with: Callable[[str, float], System], names: Mapping[str, str]
+) -> Iterator[NumericSetting]:
+    """The positive numbers among these settings.  `names` has the user's name for a setting, where ours differs."""
+    for key, value in values.items():
+        if isinstance(value, int | float) and not isinstance(value, bool) and value > 0:
+            yield NumericSetting(describe(key, value, names), value, partial(system_with, key))
+
+
+def describe(key: str, value: float, names: Mapping[str, str]) -> str:
+    """A setting with its value, under the name that the user knows.  The end of `key` gives its unit.
+
+    >>> describe("election_s", 1800.0, {"election_s": "electionTimeoutMillis"}), describe("init_limit", 900, {})
+    ('electionTimeoutMillis is 1800000 (30 min)', 'init_limit is 900')
+    """
+    name = names.get(key, key)
+    if not key.endswith(("_s", "_ms")):
+        return f"{name} is {value:.15g}"
+    length_s = value / 1000 if key.endswith("_ms") else value
+    written = length_s * 1000 if name.endswith("Millis") else value
+    return f"{name} is {written:.15g} ({durations.text(length_s)})"
+
+
+def out_of_range_error(values: Mapping[str, object], names: Mapping[str, str], where: str) -> UsageError:
+    """The error for settings of running servers that are beyond what a run can take."""
+    numbers = {key: value for key, value in values.items() if isinstance(value, int | float)}
+    settings = ", ".join(describe(key, value, names) for key, value in numbers.items())
+    return UsageError(
+        f"the servers' {settings}, which is outside the range that Onethrone can test",
+        where=where,
+        remedy="Check the value and its unit in the servers' configuration.",
+    )

@@ -41,7 +41,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, custom, generator, toml_document, trust
+from onethrone.harness.plan import checks, custom, generator, run_length, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.options import (
@@ -372,6 +372,7 @@ def from_document(document: Document, path: Path | None = None, *, limit_is_opti
         plan = with_hosts(plan, ssh_config=str(path.resolve().parent / plan.hosts.ssh_config))
     plan = _with_defaults(plan, document)
     toml.refuse(path or "", [*unreadable, *independent(unreadable, _problems(plan))])
+    toml.refuse(path or "", list(_too_slow(plan)))
     plan = msgspec.structs.replace(plan, targets=tuple(_fitted(plan, target) for target in plan.targets))
     toml.refuse(
         path or "", [problem for target in plan.targets for problem in _too_short(plan, target, limit_is_option)]
@@ -777,6 +778,16 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
             if any(problem.key == "system" for problem in problems):
                 return problems  # every other run would only repeat it, perhaps with a download that fails
     return problems
+
+
+def _too_slow(plan: CampaignPlan) -> Iterator[Problem]:
+    """The targets whose timeouts would make each run last for hours, unless the plan sets the length."""
+    for target in plan.targets:
+        try:
+            if (run := any_run(plan, target)) is not None:
+                run_length.refuse_if_too_slow(run, system_of(run))
+        except UsageError as error:
+            yield Problem("", f"target {target.name}", error.text)
 
 
 def _why_too_short(run: Plan) -> str:

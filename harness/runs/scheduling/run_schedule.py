@@ -21,7 +21,7 @@ from onethrone.checker.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
+from onethrone.harness.plan import custom, generator, latency, run_length, speedup, written_schedule
 from onethrone.harness.plan.checks import (
     MIN_PARTICIPANTS,
     has_changing_members,
@@ -448,7 +448,9 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
     try:
         drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:
-        raise UsageError(str(error), where=Message(Option("time_limit_s"), " (in a plan, [time] limit_s)")) from None
+        where = Message(Option("time_limit_s"), " (in a plan, [time] limit_s)")
+        why = f"\n{run_length.explanation(plan, system)}" if run_length.is_too_slow(plan, system) else ""
+        raise UsageError(f"{error}{why}", where=where) from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     drawn = _for_system(drawn, system, next(iter(capabilities)))

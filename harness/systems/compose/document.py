@@ -8,7 +8,7 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ import tomli_w
 
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import Document
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import notation, registry, running_releases
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.compose import guess, knowledge, proposal, recognition
 from onethrone.harness.systems.compose.proposal import Trial
@@ -26,6 +26,7 @@ from onethrone.harness.systems.compose.system import format_of, formats, members
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
+from onethrone.harness.systems.running_releases import OldServer
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from onethrone.nemesis.formatting import join_names
@@ -163,6 +164,16 @@ class _FirstBoot(NamedTuple):
         remedy += "" if any(log.lines for log in self.logs.values()) else _BUFFERED
         return self._error(problem, remedy, self._samples(self.logs))
 
+    def unreadable_settings(self, keys: Recognized) -> UsageError:
+        declared = knowledge.oldest_releases_of(keys.system)
+        releases = join_names([f"{oldest.product} {oldest.version} or later" for oldest in declared])
+        remedy = f"Onethrone needs {releases}. " if declared else ""
+        remedy += (
+            f'To test without the settings, and without built-in clients: {self._in_file} add convergence = "30s", '
+            "or your own bound, under [claims]."
+        )
+        return self._error(f"no failover could be judged, because {keys.assumed.no_bounds}", remedy)
+
     def require_all_members(self, tier: Tier) -> None:
         """Raises UsageError."""
         if late := late_databases(self.file, tier, self.logs, self.services):
@@ -218,7 +229,8 @@ def inspected(
 
 def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable) -> Recognized:
     """What to add to the file, given what the tier's servers have shown."""
-    notes = [*assumed.notes]
+    old = old_server(logs, tier.members)
+    notes = list(dict.fromkeys([*(old.warnings if old else ()), *assumed.notes]))
     notes += [f"{log.name} only observes, so no default fault hits it" for log in tier.observers]
     notes += [f"{name} leads alone, and is no member: it names none, and none names it" for name in tier.standalone]
     notes += [
@@ -246,6 +258,41 @@ def require_deciders(
         others = [log for name, log in logs.items() if log.lines and name not in (*keys.members, *exited)]
         lines = [*(_failure(logs[name]) for name in exited), *(f"{log.name} logs: {_sample(log)}" for log in others)]
         raise UsageError("\n".join([problem, *lines]), where=_shown(path), remedy=remedy)
+
+
+def require_settings(
+    keys: Recognized, file: SystemFile, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]
+) -> None:
+    """Raises UsageError if reading the members' settings has failed, and the file claims no bound of its own.
+
+    A run would inject minutes of faults, and could not judge a single failover.
+    """
+    if not keys.assumed.unreadable or "convergence" in file.claims:
+        return
+    boot = _FirstBoot(file, path, logs, exited, ())
+    raise boot.unreadable_settings(keys)
+
+
+def old_server(logs: Mapping[str, ServiceLog], names: Collection[str] = ()) -> OldServer | None:
+    """The first service, of all or of these `names`, whose log shows a release that is too old."""
+    for log in (logs[name] for name in names or logs):
+        if log.format is None:
+            continue
+        declared = knowledge.oldest_releases_of(log.format.name)
+        if old := running_releases.find(log.name, log.lines, log.format, declared):
+            return old
+    return None
+
+
+@contextlib.contextmanager
+def blaming_old_releases(logs: Mapping[str, ServiceLog]) -> Iterator[None]:
+    """If the block raises UsageError, and a service is too old, the error says that first."""
+    try:
+        yield
+    except UsageError as error:
+        if old := old_server(logs):
+            raise old.explain(error) from None
+        raise
 
 
 def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:

@@ -19,12 +19,14 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, NamedTuple, cast
 
 from onethrone.harness import HostError, UsageError
-from onethrone.harness.systems import catalog
+from onethrone.harness.systems import catalog, oldest_releases, registry
 from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
 from onethrone.harness.systems.containers import Service
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.toml_system import schema, sources
 from onethrone.harness.systems.toml_system.tables import AssumedTable, ImportsTable, SystemFile
@@ -64,6 +66,8 @@ class Knowledge(NamedTuple):
     """Returns its built-in clients with a login."""
     login_file: str = ""
     """The file from which its commands on a host read the login, as JSON."""
+    setting_names: Mapping[str, str] = MappingProxyType({})
+    """By setting, its name in the servers' own configuration.  Messages use that name."""
 
 
 @cache
@@ -86,6 +90,13 @@ def description(system: str) -> SystemFile | None:
     document = schema.read_document(path)
     file = schema.parse(document if "start" in document else document | {"compose": "compose.yaml"}, path)
     return file if file.in_force.command else None
+
+
+def oldest_releases_of(system: str) -> tuple[OldestRelease, ...]:
+    """The oldest supported releases of the built-in system with this name.  Empty for a mere log format."""
+    if file := description(system):
+        return file.oldest_releases
+    return oldest_releases.of_class(registry.load(system)) if system in registry.names() else ()
 
 
 def logins(system: str, services: Iterable[Service]) -> list[Login]:
@@ -113,7 +124,8 @@ def inspect(system: str, servers: Servers, services: Iterable[Service] = ()) -> 
     try:
         return read(servers, logins(system, services))
     except (UsageError, HostError) as error:
-        return unknown(f"its configuration could not be read ({str(error.message).splitlines()[0]})")
+        why = f"its configuration could not be read ({str(error.message).splitlines()[0]})"
+        return AssumedTable(no_bounds=why, no_clients=why, unreadable=True)
 
 
 def unknown(why: str, no_clients: str = "") -> AssumedTable:

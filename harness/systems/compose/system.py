@@ -34,7 +34,7 @@ from onethrone.checker.schema import Replication
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
-from onethrone.harness.systems import attached, notation, registry, services
+from onethrone.harness.systems import attached, notation, registry, services, timeouts
 from onethrone.harness.systems.catalog import descriptions
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import guess, knowledge
@@ -57,6 +57,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.systems.timeouts import NumericSetting
 from onethrone.harness.systems.toml_system import claims, in_force, log_format, placeholders, programs, schema
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.system import TomlSystem, first_comment, settings_class, with_settings
@@ -70,7 +71,7 @@ BOOT_BOUND_S = 120.0
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
     *("name", "boot_s", "settings", "refusals", "shortest_timeouts", "files", "membership"),
-    *("lowest_thresholds", "thresholds_since", "snapshot_writes", "in_force", "services"),
+    *("lowest_thresholds", "thresholds_since", "snapshot_writes", "in_force", "services", "oldest_releases"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _FORMING = ("ready", "init", "join", "after_start", "peers")
@@ -84,6 +85,31 @@ def load_class(path: Path) -> type[System]:
     written = schema.read_document(path)
     own = schema.parse(written, path)
     project = project_of(own, path)
+    try:
+        return _class_of(written, path, project)
+    except UsageError:
+        if own.assumed and (described := described_by(own, own.system)):
+            settings, where = own.assumed.settings, Path(own.compose).name
+            in_force.require_in_range(
+                described, settings, lambda values: _class_of(_with_assumed(written, values), path, project), where
+            )
+        raise
+
+
+def _with_assumed(written: Document, settings: Mapping[str, object]) -> Document:
+    """The document with other settings under `[assumed]`."""
+    return written | {"assumed": written["assumed"] | {"settings": dict(settings)}}
+
+
+def _setting_names(file: SystemFile) -> Mapping[str, str]:
+    """By setting under `[assumed]`, its name in the members' own configuration."""
+    described = described_by(file, file.system)
+    return described.in_force.names if described else knowledge.of(file.system).setting_names
+
+
+def _class_of(written: Document, path: Path, project: Project) -> type[System]:
+    """The plug-in class for the document of the file in `path`.  Raises UsageError."""
+    own = schema.parse(written, path)
     is_own = bool(own.in_force.command)
     document = in_force.applied(written, own.assumed) if own.assumed and is_own else _with_catalog(written, own)
     file = schema.parse(document, path)
@@ -98,6 +124,16 @@ def load_class(path: Path) -> type[System]:
             values = msgspec.structs.asdict(settings)
             configured = with_settings(file, partial(schema.parse, document, path), values)
             super().__init__(configured, ensemble, project, document.keys())
+
+        def other_settings(self) -> Iterator[NumericSetting]:
+            """Implements `HasOtherSettings`: those that the first boot has read from the members."""
+            in_force_now = self._assumed.settings
+
+            def system_with(key: str, value: float) -> System:
+                other = _class_of(_with_assumed(written, in_force_now | {key: value}), path, project)
+                return other(other.Settings(), self._ensemble)
+
+            return timeouts.numeric_settings(in_force_now, system_with, _setting_names(own))
 
     return FromFile
 
@@ -265,7 +301,9 @@ class ComposeSystem(TomlSystem):
         problems: list[Problem] = []
         values = assumed.settings | ({"client_port": port} if port else {})
         settings = toml.decode(values, registry.load(name).Settings, problems, "assumed.settings")
-        toml.refuse(self._file.name, problems or toml.out_of_range(settings, "assumed.settings"))
+        toml.refuse(self._file.name, problems)
+        if wrong := {problem.key: values[problem.key] for problem in toml.out_of_range(settings)}:
+            raise timeouts.out_of_range_error(wrong, _setting_names(self._file), Path(self._file.compose).name)
         return registry.create(name, settings, Ensemble(self._nodes))
 
     # ---- the profile -------------------------------------------------------------------------------------------------

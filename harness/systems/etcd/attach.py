@@ -17,7 +17,7 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd.log import is_log_line
-from onethrone.harness.systems.etcd.settings import EtcdSettings, yaml_scalars
+from onethrone.harness.systems.etcd.settings import SERVER_NAMES, EtcdSettings, yaml_scalars
 from onethrone.harness.systems.logs.log_parsing import UnreadableLog, sample_line
 from onethrone.harness.systems.reports import HostTime, StateReport
 
@@ -86,6 +86,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         [host for host, member in members.items() if member.learner],
         states={host: member.raft.report() for host, member in members.items()},
         client_ports={host: member.port for host, member in members.items()},
+        setting_names=SERVER_NAMES,
         peer_ports={port for host, server in servers.items() for port in peer_ports(server, options[host])},
     )
 

@@ -19,6 +19,7 @@ from onethrone.harness.systems.compose.knowledge import (
 )
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.etcd import attach
+from onethrone.harness.systems.etcd.settings import SERVER_NAMES
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.workloads.etcd import EtcdClients
@@ -74,6 +75,7 @@ KNOWLEDGE = Knowledge(
     _inspect,
     voter_line=r"starting an etcd server|etcd Version: ",  # other programs log with its Raft library, in many groups
     steps_down=True,
+    setting_names=SERVER_NAMES,
     logins=_logins,
     log_in=EtcdClients.with_login,
 )

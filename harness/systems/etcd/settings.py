@@ -34,6 +34,9 @@ _RESERVED = {
     **dict.fromkeys(("*-transport-security", "*cert-*", "*key-file", "*ca-file", "*auto-tls"), PLAIN_CLIENTS),
 }
 
+SERVER_NAMES = {"heartbeat_ms": "heartbeat-interval", "election_ms": "election-timeout"}
+"""What etcd calls our settings."""
+
 _COMMENT = re.compile(r"(?:^|[ \t])#.*", re.MULTILINE)
 _SCALAR = re.compile(
     r"""(?:^|[{,])[ \t]*["']?([\w-]+)["']?[ \t]*:[ \t]*["']?([\w.-]*(?:://[^\s"'}]*)?)""", re.MULTILINE
@@ -69,8 +72,6 @@ class EtcdSettings(SystemSettings, frozen=True):
             *flag_problems(self.flags, _RESERVED),
             *option_problems("config", yaml_scalars(self.config), _RESERVED),
         ]
-        if self.version and not is_supported(self.version):
-            problems.append(f"version: etcd {self.version} has no JSON log; choose a release from 3.4.0 on")
         if self.program and not os.path.isabs(self.program):
             problems.append(f"program: give an absolute path, such as {os.path.abspath(self.program)}")
         if self.flags and self.snapshot_catchup_entries:
@@ -82,11 +83,6 @@ class EtcdSettings(SystemSettings, frozen=True):
         if self.peer_port == self.client_port:
             problems.append("client_port is the same as peer_port")
         return problems
-
-
-def is_supported(version: str) -> bool:
-    """Whether a release is 3.4 or later.  A text that is no version at all is left to whoever fetches it."""
-    return not re.match(r"[0-2]\.|3\.[0-3](?!\d)", version)
 
 
 def yaml_scalars(text: str) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""etcd 3.4 or later as the system under test: as the hosts have it, a release from conda-forge, or your own build.
+"""etcd as the system under test: as the hosts have it, a release from conda-forge, or your own build.
 
 What it claims.  Raft grants a term to at most one leader, always.  Its elections are randomised: a server campaigns
 after 1 to 2 election time-outs of silence, and two that campaign together may split the vote.  Four such rounds in a
@@ -23,13 +23,13 @@ from dataclasses import replace
 from functools import partial
 
 from onethrone.checker.vocabulary import RAFT
-from onethrone.harness.systems import extra_options, queries, thresholds
+from onethrone.harness.systems import extra_options, oldest_releases, queries, thresholds
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd import attach
 from onethrone.harness.systems.etcd.log import LOG, EtcdLog
 from onethrone.harness.systems.etcd.log_format import EtcdFormat
 from onethrone.harness.systems.etcd.members import EtcdMembers, MemberIds, join_exits
-from onethrone.harness.systems.etcd.settings import EtcdSettings, is_supported
+from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.interface import (
     UNCACHED,
     ClientSpec,
@@ -46,6 +46,7 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import StateReport
@@ -90,9 +91,17 @@ print(text)
 
 
 class Etcd:
-    """etcd 3.4 or later, as installed on the hosts; etcd@VERSION fetches a release from conda-forge."""
+    """etcd, as installed on the hosts; etcd@VERSION fetches a release from conda-forge."""
 
     Settings = EtcdSettings
+    OLDEST_RELEASES = (
+        OldestRelease(
+            "etcd",
+            "3.4",
+            "Older releases have neither the JSON log nor the `/v3` API of the built-in clients.",
+            command="etcd --version",
+        ),
+    )
 
     def __init__(self, settings: EtcdSettings, ensemble: Ensemble) -> None:
         self._settings = settings
@@ -170,6 +179,7 @@ class Etcd:
             step_down=self._step_down(host),
             membership=EtcdMembers(self._ids, settings.client_port).reconfiguration(),
             status=partial(self._status, member.port if member else settings.client_port),
+            version_checks=() if settings.version else self.OLDEST_RELEASES,
         )
 
     @staticmethod
@@ -179,7 +189,7 @@ class Etcd:
 
     def releases(self) -> list[str]:
         """Implements `Versioned`."""
-        return list(filter(is_supported, releases_of(Program("etcd", conda="etcd"))))
+        return list(oldest_releases.supported(Etcd, releases_of(Program("etcd", conda="etcd"))))
 
     def _identity(self, host: str) -> str:
         """The member's id: a hash of its URL and the cluster's token, as etcd computes it for the initial members."""

@@ -13,7 +13,7 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -27,6 +27,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.systems import notation
 from onethrone.harness.systems.interface import (
     BOOT_BOUND_S,
     CandidateTraits,
@@ -44,6 +45,7 @@ from onethrone.harness.systems.lease import candidate, stores
 from onethrone.harness.systems.lease.candidate import CandidateSpec
 from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.harness.systems.toml_system import images, patterns, programs
 from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import read_document
@@ -105,10 +107,21 @@ class LeaseSystem:
         of_store = Ensemble(
             {node.host: node for node in nodes[:count]}, found_names=ensemble.found_names, owners=ensemble.owners
         )
+        self._ensemble = ensemble
         self.store = stores.create(file.store, of_store)
         self._nodes = {node.host: node for node in nodes[count:]}
         self._lease_s = file.lease.duration_s or self.store.default_lease_s
         self._candidates = {host: self._spec(host, index) for index, host in enumerate(self._nodes)}
+
+    def other_settings(self) -> Iterator[NumericSetting]:
+        """Implements `HasOtherSettings`: those that the user has given the store, as in `etcd/election_ms=500`."""
+        values = notation.settings_table(notation.parse(self.file.store).settings)
+
+        def system_with(key: str, value: float) -> System:
+            store = f"{self.file.store}/{key}={value}"  # the last value of a setting counts
+            return LeaseSystem(msgspec.structs.replace(self.file, store=store), self._ensemble)
+
+        return numeric_settings(values, system_with, {key: f"the store's {key}" for key in values})
 
     # ---- the profile -------------------------------------------------------------------------------------------------
 

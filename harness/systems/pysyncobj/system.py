@@ -25,7 +25,7 @@ from msgspec import Meta
 from onethrone.checker.schema import LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
-from onethrone.harness.systems import extra_options, thresholds
+from onethrone.harness.systems import extra_options, oldest_releases, thresholds
 from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
 from onethrone.harness.systems.interface import (
     ClientSpec,
@@ -43,6 +43,7 @@ from onethrone.harness.systems.interface import (
     run_length_s,
 )
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.packages import pypi
 from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.pysyncobj import journal_meta, release
@@ -125,6 +126,11 @@ class PySyncObj:
     """pysyncobj, a Raft library for Python; pysyncobj@VERSION fetches a release from PyPI."""
 
     Settings = PySyncObjSettings
+    OLDEST_RELEASES = (
+        OldestRelease(
+            "pysyncobj", "0.3.5", "Older releases lack the transport class that shows their votes."
+        ),
+    )
 
     def __init__(self, settings: PySyncObjSettings, ensemble: Ensemble) -> None:
         self._settings = settings
@@ -189,7 +195,7 @@ class PySyncObj:
 
     def releases(self) -> tuple[str, ...]:
         """Implements `Versioned`."""
-        return pypi.list_releases(release.PROJECT)
+        return oldest_releases.supported(PySyncObj, pypi.list_releases(release.PROJECT))
 
     def _members(self, server: ServerAccess) -> Members:
         with self._session(server) as session:

@@ -32,6 +32,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.toml import Document
+from onethrone.harness.systems import oldest_releases, timeouts
 from onethrone.harness.systems.attached import WHERE, RunningServer, Script
 from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.logs.log_parsing import printable
@@ -66,10 +67,15 @@ class Answer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     deciders: _Sentences = ()
     shard: _Sentence = ""
     unformed: bool = False
+    releases: dict[_Sentence, _Sentence] = msgspec.field(default_factory=dict)
     no_bounds: _Sentence = ""
     no_clients: _Sentence = ""
     no_restart: _Sentence = ""
     notes: _Sentences = ()
+
+
+class FailedAnswer(Answer, frozen=True):
+    """Stands for the answer of a host on which the command has failed.  `no_bounds` says how."""
 
 
 Run = Callable[[Script], str]
@@ -91,11 +97,11 @@ def ask(file: SystemFile, hosts: Mapping[str, Run], env: Mapping[str, str] | Non
         try:
             return msgspec.json.decode(hosts[name](script), type=Answer)
         except HostError as error:
-            return Answer(
+            return FailedAnswer(
                 no_bounds=f"the settings of {name} could not be read ({error.problem.removeprefix(f'{error.host}: ')})"
             )
         except (msgspec.DecodeError, RecursionError) as error:
-            return Answer(no_bounds=f"the command under [in_force] printed no valid answer on {name} ({error})")
+            return FailedAnswer(no_bounds=f"the command under [in_force] printed no valid answer on {name} ({error})")
 
     return dict(zip(hosts, signals.thread_map(answer, hosts), strict=True))
 
@@ -105,7 +111,8 @@ def combined(
 ) -> AssumedTable:
     """What the answers say together.  `aliases` has the further names and addresses of each host that may decide."""
     every = answers.values()
-    no_bounds = next((one.no_bounds for one in every if one.no_bounds), "")
+    failed = [one for one in every if isinstance(one, FailedAnswer)]
+    no_bounds = next((one.no_bounds for one in (*failed, *every) if one.no_bounds), "")
     try:
         settings = _settings(file, answers)
     except UsageError as error:
@@ -116,9 +123,12 @@ def combined(
     named = {name for one in every for name in one.deciders}
     deciders = [name for name, one in answers.items() if one.decides]
     deciders += [name for name, own in (aliases or {}).items() if named & {name, *own}]
+    notes = [warning for one in every for warning in oldest_releases.warnings(file.oldest_releases, one.releases)]
+    notes += [note for one in every for note in one.notes]
     return AssumedTable(
         settings=settings,
         no_bounds=printable(no_bounds),
+        unreadable=bool(failed),
         no_clients=printable(no_bounds or next((one.no_clients for one in every if one.no_clients), "")),
         no_restart=printable(next((one.no_restart for one in every if one.no_restart), "")),
         ports=tuple(sorted({port for one in every for port in one.ports})) or file.ports,
@@ -128,7 +138,7 @@ def combined(
         without_data=tuple(name for name, one in answers.items() if not one.has_data),
         deciders=tuple(dict.fromkeys(deciders)),
         unformed=any(one.unformed for one in every),
-        notes=tuple(dict.fromkeys(printable(note) for one in every for note in one.notes)),
+        notes=tuple(dict.fromkeys(map(printable, notes))),
     )
 
 
@@ -165,6 +175,27 @@ def applied(document: Document, assumed: AssumedTable) -> Document:
     """A valid file's document, with the settings and ports in force in place of its own."""
     ports = {"ports": list(assumed.ports)} if assumed.ports else {}
     return document | ports | {"settings": document.get("settings", {}) | assumed.settings}
+
+
+def require_in_range(
+    file: SystemFile, settings: Mapping[str, Value], parse_with: Callable[[Mapping[str, Value]], object], where: str
+) -> None:
+    """Raises UsageError if a number that the servers have makes the file invalid, such as a bound of many days.
+
+    `parse_with` reads the file with some settings in place of their defaults, and raises UsageError.
+    """
+
+    def is_valid(values: Mapping[str, Value]) -> bool:
+        try:
+            parse_with(values)
+        except UsageError:
+            return False
+        return True
+
+    numbers = {key: value for key, value in settings.items() if type(value) in (int, float)}
+    wrong = {key: value for key, value in numbers.items() if not is_valid({key: value})}
+    if wrong and is_valid({}):
+        raise timeouts.out_of_range_error(wrong, file.in_force.names, where)
 
 
 def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> AssumedTable:

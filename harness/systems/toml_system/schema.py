@@ -27,6 +27,7 @@ from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.catalog import log_formats, name_of
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
@@ -217,6 +218,8 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from (Problem("settings", name, why) for name, why in system.refusals.items())
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from _threshold_problems(system)
+    if not all(map(oldest_releases.is_valid, system.oldest_releases)):
+        yield Problem("", "oldest_releases", 'each needs a product and a version, as in version = "3.4"')
     yield from limit_problems(system.known_limits)
     yield from _start_problems(system, document)
     if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):

@@ -16,7 +16,8 @@ from onethrone.checker.schema import Replication
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems import oldest_releases
+from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.container_on_host import DATA_DIR
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import (
@@ -89,6 +90,7 @@ def load_class(path: Path) -> type[System]:
     class FromFile(TomlSystem):
         __doc__ = description
         Settings = settings_type
+        OLDEST_RELEASES = file.oldest_releases
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = self._settings = msgspec.structs.asdict(settings)
@@ -96,7 +98,12 @@ def load_class(path: Path) -> type[System]:
                 values["minority"] = (len(ensemble.initial_nodes) - 1) // 2
             assumed = getattr(settings, "ASSUMED", None)
             written = document | {"refusals": {}} if assumed else document  # the settings in force are not a choice
-            configured = with_settings(file, partial(parse, written, path), values)
+            try:
+                configured = with_settings(file, partial(parse, written, path), values)
+            except UsageError:
+                if assumed:
+                    in_force.require_in_range(file, assumed.settings, partial(parse, written, path), WHERE)
+                raise
             if assumed:
                 configured = msgspec.structs.replace(configured, assumed=assumed, ports=assumed.ports)
             super().__init__(configured, ensemble, attached=hasattr(settings, "ASSUMED"))
@@ -109,14 +116,15 @@ def load_class(path: Path) -> type[System]:
                     raise UsageError(
                         f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
                         f"port {missing[0]}",
-                        where="[attach]",
+                        where=WHERE,
                         remedy=f"Name what runs the server, or correct `ports` in {path}.",
                     )
             # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
             running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace={"ASSUMED": assumed})
             sids = {host: sid for sid, host in enumerate(servers, 1)}
             settings = running(**self._settings | assumed.settings)
-            return ConfiguredServers(settings, sids, {}, client_ports=assumed.client_ports)
+            names = self._file.in_force.names
+            return ConfiguredServers(settings, sids, {}, client_ports=assumed.client_ports, setting_names=names)
 
     class WithReleases(FromFile):
         __doc__ = description
@@ -124,7 +132,7 @@ def load_class(path: Path) -> type[System]:
         def releases(self) -> tuple[str, ...]:
             """Implements `Versioned`."""
             program = programs.versioned(document, path, self._file.settings)
-            return releases_of(program) if program else ()
+            return oldest_releases.supported(type(self), releases_of(program)) if program else ()
 
     return WithReleases if programs.versioned(document, path, file.settings) else FromFile
 
@@ -349,6 +357,7 @@ class TomlSystem:
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
             startup=Startup(depends_on=dict.fromkeys(self._service_names(), "service_started")),
+            version_checks=() if container or self._attached else [one for one in file.oldest_releases if one.command],
         )
 
     def _service_names(self) -> list[str]:

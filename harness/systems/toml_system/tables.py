@@ -29,6 +29,7 @@ from onethrone.checker.schema import KnownLimit, LookupTimes, Replication
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.toml_system import patterns
 from onethrone.harness.systems.toml_system.placeholders import fill
@@ -101,6 +102,8 @@ class InForceTable(msgspec.Struct, frozen=True):
     command: str = ""
     services: bool = False
     """Whether it also runs on the hosts of a Compose file's other services."""
+    names: dict[str, str] = msgspec.field(default_factory=dict)
+    """By setting, its name in the servers' own configuration.  Messages use that name."""
 
 
 class ImportsTable(PatternsTable, frozen=True):
@@ -240,6 +243,8 @@ class AssumedTable(msgspec.Struct, frozen=True):
     """The settings of the built-in system that match the members' own, such as their timeouts."""
     no_bounds: str = ""
     """Why the bounds are unknown, if they are."""
+    unreadable: bool = False
+    """Whether that is because reading the settings has failed."""
     no_clients: str = ""
     """Why the built-in clients cannot be used, if they cannot."""
     no_restart: str = ""
@@ -308,9 +313,9 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The user that runs all commands."""
     ports: tuple[Port, ...] = ()
     """TCP ports on which the servers reach each other."""
-    detect_s: Annotated[float, Meta(gt=0, le=3600)] = 5.0
+    detect_s: Annotated[float, Meta(gt=0, le=86_400)] = 5.0
     """Seconds until the servers notice that their leader is gone."""
-    detection_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
+    detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
     """The shortest silence that may cause an election.  Default: half of `detect_s`."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it is up."""
@@ -332,6 +337,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The settings that `--low-thresholds` lowers, each with its lowest value (`harness.systems.thresholds`)."""
     thresholds_since: str = ""
     """The first `version` that has those settings.  Empty: all."""
+    oldest_releases: tuple[OldestRelease, ...] = ()
+    """The oldest supported release of each product (`harness.systems.oldest_releases`)."""
     snapshot_writes: Annotated[int, Meta(ge=0)] = 0
     """How many writes a follower must miss before it needs a snapshot.  0: unknown."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -16,7 +16,7 @@ from onethrone.harness.systems.logs.log_parsing import UnreadableLog
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper import srvr
 from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
-from onethrone.harness.systems.zookeeper.release import NOTIFICATION_KEY, ReleaseSettings
+from onethrone.harness.systems.zookeeper.release import NOTIFICATION_KEY, SERVER_NAMES, ReleaseSettings
 from onethrone.node import properties
 from onethrone.node.properties import LONG, ConfigError
 
@@ -65,6 +65,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         weights if groups else {},
         {host: state for host, sid in sids.items() if (state := _query_state(servers[host], sid, client_ports[host]))},
         client_ports=client_ports,
+        setting_names=SERVER_NAMES,
         peer_ports={int(member[key]) for member in members.values() for key in ("quorum", "election")},
     )
 

@@ -5,6 +5,7 @@ import re
 from onethrone.harness.systems.compose.knowledge import Knowledge, Servers, unknown
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.systems.zookeeper import attach
+from onethrone.harness.systems.zookeeper.release import SERVER_NAMES
 
 
 def _inspect(servers: Servers, _: object) -> AssumedTable:
@@ -31,4 +32,4 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
     )
 
 
-KNOWLEDGE = Knowledge(_inspect)
+KNOWLEDGE = Knowledge(_inspect, setting_names=SERVER_NAMES)

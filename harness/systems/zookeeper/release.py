@@ -68,11 +68,15 @@ _VERSION = re.compile(r"^(?:Implementation|Bundle)-Version: *(\d[\w.-]*)", re.MU
 NOTIFICATION_KEY = "fastleader.maxNotificationInterval"
 NOTIFICATION_INTERVAL_MS = 60_000
 """The default of that key.  Releases before 3.6 do not have the key, and always use this value."""
+SERVER_NAMES = {
+    "tick_ms": "tickTime",
+    "init_limit": "initLimit",
+    "sync_limit": "syncLimit",
+    "max_notification_interval_ms": NOTIFICATION_KEY,
+}
+"""What `zoo.cfg` calls our settings."""
 _RESERVED_KEYS = {
-    "tickTime": use("tick_ms"),
-    "initLimit": use("init_limit"),
-    "syncLimit": use("sync_limit"),
-    NOTIFICATION_KEY: use("max_notification_interval_ms"),
+    **{key: use(setting) for setting, key in SERVER_NAMES.items()},
     "clientPort": use("client_port"),
     **dict.fromkeys(("server.*", "group.*", "weight.*", "peerType"), "describe the ensemble under [ensemble] instead"),
     **dict.fromkeys(("dataDir", "dataLogDir", "clientPortAddress", "dynamicConfigFile", "electionAlg"), SET_BY_RUN),

@@ -27,6 +27,7 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper import attach, epoch_files, members, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
@@ -86,12 +87,14 @@ class ZooKeeper:
     """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from jars that you name."""
 
     Settings = ReleaseSettings
+    OLDEST_RELEASES = (OldestRelease("ZooKeeper", "3.4", "Older releases agree on epochs by another protocol."),)
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._jars = settings.folder if isinstance(settings, ReleaseSettings) else ""
         self._options = extra_options.recorded(settings)
         self._ensemble = ensemble
+        self.OLDEST_RELEASES[0].require(self._version.get("version", ""), where=self._jars)
         if _WITHOUT_PHASES.match(self._version.get("version", "")):
             self._settings = msgspec.structs.replace(settings, max_notification_interval_ms=NOTIFICATION_INTERVAL_MS)
 

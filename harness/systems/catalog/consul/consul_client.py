@@ -134,6 +134,7 @@ def settings() -> None:
         "settings": {"raft_multiplier": int(timeout[1])} if timeout else {},
         "ports": [int(member["Tags"]["port"]), member["Port"]],
         "client_port": server.port,
+        "releases": {"Consul": member["Tags"].get("build", "")},
     }
     try:
         request("GET", "kv/values/0?stale")

@@ -68,17 +68,19 @@ def of_replica_set() -> dict[str, Any]:
     if own is None:
         return {"votes": False}
     timeouts = config["settings"]
-    election_s = timeouts["electionTimeoutMillis"] / 1000 + max(
-        0, timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
-    )
-    is_recent = admin.command("buildInfo")["versionArray"][0] >= 8
+    election_s = timeouts["electionTimeoutMillis"] / 1000
+    build = admin.command("buildInfo")
+    is_recent = build["versionArray"][0] >= 8
     answer: dict[str, Any] = {
         "settings": {"election_s": election_s, "all_from_8": is_recent, "minority": (len(voters) - 1) // 2},
+        "releases": {"MongoDB": build["version"]},
         "names": [me],
         "voters": len(voters),
         "has_data": is_current(own),
         "notes": [f"{me} has priority 0, so it never becomes the primary"] * (not own["priority"] and is_current(own)),
     }
+    if timeouts["heartbeatTimeoutSecs"] > HEARTBEAT_TIMEOUT_S:
+        answer["settings"]["extra_heartbeat_s"] = timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
     if not all(map(is_current, voters)):  # a majority of the voters can then be too few for a write
         answer["settings"] |= {"w": "1", "read_concern": "local", "all_voters_store": False}
         answer["notes"] += ["an arbiter or a delayed member votes, so clients write with w = 1, and loss is not judged"]

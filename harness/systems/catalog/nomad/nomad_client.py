@@ -107,6 +107,7 @@ def settings() -> None:
         "settings": {"raft_multiplier": agent["config"]["Server"].get("RaftMultiplier") or 1},
         "ports": [int(agent["member"]["Tags"]["port"]), agent["member"]["Port"]],
         "client_port": server.port,
+        "releases": {"Nomad": agent["member"]["Tags"].get("build", "")},
     }
     print(json.dumps(answer))
 

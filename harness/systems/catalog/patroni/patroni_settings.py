@@ -7,6 +7,7 @@ keeps a copy of them in its data directory.  Its tags, its ports and the address
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -154,6 +155,17 @@ def proxy() -> str:
     return ""
 
 
+def releases(local: dict[str, Any]) -> dict[str, str]:
+    """The versions of PostgreSQL and Patroni, as far as they show without a login and without TLS."""
+    found = {"PostgreSQL": patroni().process.read(f"{local.get('postgresql.data_dir')}/PG_VERSION").strip()[:20]}
+    port = patroni().port("restapi", 8008)
+    with contextlib.suppress(OSError, http.client.HTTPException, ValueError, KeyError):
+        api = http.client.HTTPConnection(patroni().process.address(port), port, timeout=2)
+        api.request("GET", "/patroni")
+        found["Patroni"] = json.load(api.getresponse())["patroni"]["version"]
+    return found
+
+
 def answer() -> dict[str, Any]:
     local = patroni().values
     dynamic, (in_session, no_clients) = dynamic_configuration(local), of_clients()
@@ -163,6 +175,7 @@ def answer() -> dict[str, Any]:
         "settings": settings(dynamic, local) | in_session,
         "ports": [port, patroni().port("restapi", 8008)],
         "client_port": port,
+        "releases": releases(local),
         "eligible": not why,
         "decides": "raft.self_addr" in local,
         "deciders": store_hosts(local),

@@ -16,11 +16,13 @@ import time
 from typing import Any, NamedTuple
 
 import redis
-from redis_client import ERRORS, INFO, MAY_WRITE, call, connect, info, log_in
+from redis_client import ERRORS, INFO, MAY_WRITE, call, config_get, connect, info, log_in
 from redis_client import server as process
 
 SLOTS = 16384
 CONFIG = ("CONFIG", "GET", "*")
+BUS_OFFSET = 10000
+"""Redis 3 does not show the port of its cluster bus, which is always this far above the one for clients."""
 SETTLING_S = 8
 """Maximum seconds to wait for a cluster that is being formed."""
 
@@ -43,7 +45,8 @@ def nodes_of(server: redis.Connection) -> tuple[Node, dict[str, Node]]:
         name, address, flags, primary, _, _, epoch, _, *slots = line.split()
         ends = [part.split("-") for part in slots if not part.startswith("[")]
         ranges = [range(int(part[0]), int(part[-1]) + 1) for part in ends]
-        bus_port = int(address.partition("@")[2].partition(",")[0])
+        endpoint, _, bus = address.partition(",")[0].partition("@")
+        bus_port = int(bus) if bus else int(endpoint.rpartition(":")[2]) + BUS_OFFSET
         nodes[name] = Node(name, bus_port, {*flags.split(",")}, primary.strip("-") or name, int(epoch), ranges)
     return next(node for node in nodes.values() if "myself" in node.flags), nodes
 
@@ -128,8 +131,8 @@ def settled_nodes(server: redis.Connection) -> tuple[Node, dict[str, Node]]:
 
 def settings() -> None:
     server = connect(process(), CONFIG)
-    (own, nodes), words = settled_nodes(server), call(server, *CONFIG)
-    config = {key: words[2 * number + 1] for number, key in enumerate(words[::2])}
+    own, nodes = settled_nodes(server)
+    config = config_get(server, "*")
     by_slot = {
         node.slots[0][0]: [one.id for one in nodes.values() if one.shard == node.id]
         for node in nodes.values()
@@ -147,7 +150,7 @@ def settings() -> None:
         "settings": values,
         "client_port": int(config["port"]),
         "ports": [int(config["port"]), own.bus_port],
-        "eligible": config["cluster-replica-no-failover"] == "no",
+        "eligible": config.get("cluster-replica-no-failover", "no") == "no",
         "unformed": is_unformed,
     }
     for slot, shard in by_slot.items():

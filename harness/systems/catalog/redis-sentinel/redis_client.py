@@ -117,6 +117,12 @@ def info(connection: Any, section: str) -> dict[str, str]:
     return dict(line.split(":", 1) for line in call(connection, "INFO", section).splitlines() if ":" in line)
 
 
+def config_get(connection: Any, *patterns: str) -> dict[str, str]:
+    """The settings that match, under today's names.  Before Redis 5, they say slave instead of replica."""
+    words = [word for pattern in patterns for word in call(connection, "CONFIG", "GET", pattern)]
+    return {key.replace("slave", "replica"): words[2 * index + 1] for index, key in enumerate(words[::2])}
+
+
 class Sentinels:
     """The Sentinels that have announced themselves to this host's server."""
 
@@ -200,9 +206,11 @@ def role(connection: Any) -> str:
     """The answer to a poll."""
     state = info(connection, "replication")
     if state["role"] == "master":
-        return "loading" if info(connection, "persistence")["loading"] == "1" else f"primary {state['master_replid']}"
+        if info(connection, "persistence")["loading"] == "1":
+            return "loading"
+        return f"primary {state.get('master_replid') or info(connection, 'server')['run_id']}"
     if state["master_link_status"] == "up":
-        return f"replica of {state['master_replid']}"
+        return f"replica of {state.get('master_replid') or state['master_host']}"  # Redis 3 has no replication id
     return f"no primary: the link to {state['master_host']} is down"
 
 

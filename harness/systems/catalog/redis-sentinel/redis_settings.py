@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
-from redis_client import ERRORS, INFO, MAY_WRITE, Sentinels, call, connect, info, log_in, processes
+from redis_client import ERRORS, INFO, MAY_WRITE, Sentinels, call, config_get, connect, info, log_in, processes
 
 from onethrone import on_host
 
@@ -47,7 +47,7 @@ def _leads_here(process: on_host.Process, endpoint: str, identity: str) -> bool:
 def _config(connection: Any) -> dict[str, str]:
     """Many take the command CONFIG away.  INFO then shows a replica's priority, and that a primary needs replicas."""
     try:
-        return _table(call(connection, "CONFIG", "GET", "*replica*"))
+        return config_get(connection, "*replica*", "*slave*")
     except ERRORS:
         state = info(connection, "replication")
         needs = int(state["connected_slaves"]) if "min_slaves_good_slaves" in state else 0
@@ -66,6 +66,7 @@ def _of_server(process: on_host.Process) -> dict[str, Any]:
         "max_lag_s": lag_s,
     }
     answer = {"settings": settings, "client_port": connection.port, "ports": [connection.port]}
+    answer["releases"] = {"Redis": about["redis_version"]}
     answer["eligible"] = config["replica-priority"] != "0"
     if info(connection, "replication")["role"] == "master":
         endpoints = os.environ.get("ONETHRONE_SERVICES", "").split()

@@ -133,6 +133,7 @@ def settings() -> None:
         "settings": {"raft_multiplier": int(multiplier[1]) if multiplier else 5},
         "ports": [port, int([port + 1, *peer_ports][-1])],
         "client_port": port,
+        "releases": {"Vault": status.get("version", "")},
         "unformed": not status["initialized"],
     }
     if status["initialized"] and not secrets()["token"]:

@@ -1,0 +1,144 @@
+"""Refuses a default run that a timeout would stretch to hours, and names that timeout.
+
+The model.  A run's default length and its deadlines follow from the system's timeouts.  A system is *too slow* if that
+length, or a single wait for recovery, exceeds `DEFAULT_MAX_S`.  Usually somebody has mixed up two units.
+
+The rules:
+
+1.  A run of such a system needs an explicit length: a time limit, a schedule, or a number of rounds.  It then gets a
+    warning instead of an error.
+2.  Each system has its own formulas, so we find the cause by experiment.  We halve each numeric setting in turn, and
+    name those that shorten the run the most.
+3.  If no setting does, the times are written out in a system file or a plug-in, and we name those.
+
+Example: with Sentinel's `down-after-milliseconds` at 1800000, the error begins with "a default run would last
+6 h 2 min, because down-after-milliseconds is 1800000 (30 min)".
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.watch import PAST_BOUND
+from onethrone.harness import Message, Option, Text, UsageError
+from onethrone.harness.common import durations
+from onethrone.harness.plan.options import WEEK_S
+from onethrone.harness.plan.schema import Plan, own_settings, system_of, time_limit_s
+from onethrone.harness.systems import timeouts
+from onethrone.harness.systems.interface import Profile, System
+from onethrone.harness.systems.timeouts import HasOtherSettings, NumericSetting
+from onethrone.nemesis.formatting import join_names
+
+DEFAULT_MAX_S = 3600.0
+"""The longest default run, and the longest wait in one.  Vendors' default timeouts need less than 20 min."""
+SAVING_MIN = 0.1
+"""A setting is a cause only if halving it saves at least this share of the time."""
+LONG_S = 120.0
+"""From this length on, a time that is written out counts as a cause (rule 3)."""
+
+
+class _Times(NamedTuple):
+    """How long a run without a time limit takes, and how long it may wait for the cluster to recover from one fault."""
+
+    run_s: float
+    wait_s: float
+
+    @property
+    def longest_s(self) -> float:
+        return max(self.run_s, self.wait_s)
+
+
+def is_too_slow(plan: Plan, system: System) -> bool:
+    """Whether a run of this system needs an explicit length."""
+    return _times(plan, system).longest_s > DEFAULT_MAX_S
+
+
+def explanation(plan: Plan, system: System) -> str:
+    """Says what would take too long, and which timeout is the cause.  Only for a system that `is_too_slow`."""
+    times = _times(plan, system)
+    if times.run_s > DEFAULT_MAX_S:
+        effect = f"a default run would last {durations.text(times.run_s)}"
+    else:
+        effect = f"the run may wait {durations.text(times.wait_s)} for the cluster to recover from a single fault"
+    causes = _slow_settings(plan, system) or _long_times(system.profile())
+    return f"{effect}, because {join_names(causes)}"
+
+
+def refuse_if_too_slow(plan: Plan, system: System, way_out: Text = "") -> None:
+    """Raises UsageError if the system is too slow, and the plan has neither a time limit nor a schedule.
+
+    `way_out` is the option that sets a length, for a command that has no time limit.
+    """
+    if plan.time.limit_s or plan.nemesis.schedule or not is_too_slow(plan, system):
+        return
+    minutes = math.ceil(min(_times(plan, system).run_s, WEEK_S) / 60)
+    way_out = way_out or Option("time_limit_s", f"{minutes}m")
+    raise UsageError(
+        explanation(plan, system),
+        remedy=Message("Check the value and its unit. If it is intended, set the length yourself: ", way_out),
+    )
+
+
+def warnings(plan: Plan, system: System) -> list[str]:
+    """What to tell a user who has set the length for a system that is too slow."""
+    if not is_too_slow(plan, system):
+        return []
+    return [f"warning: this may take hours: {explanation(plan, system)}"]
+
+
+def _times(plan: Plan, system: System) -> _Times:
+    # The user's own bound replaces the system's.  A longer one is a choice, and not the result of a timeout.
+    own_s = {"convergence": plan.bounds.convergence_s, "stepping-down": plan.bounds.stepping_down_s}
+    bounds_s = [min(bound_s, own_s.get(name) or bound_s) for name, bound_s in _bounds_s(system.profile()).items()]
+    return _Times(time_limit_s(plan.with_key("time.limit_s", 0.0), system), PAST_BOUND * max(bounds_s, default=0.0))
+
+
+def _bounds_s(profile: Profile) -> dict[str, float]:
+    return {claim.promise: claim.bound_s for claim in profile.claims if claim.kind == "within"}
+
+
+def _slow_settings(plan: Plan, system: System) -> list[str]:
+    """The settings that make the system slow, each with its value (rule 2)."""
+    now_s = _times(plan, system).longest_s
+    savings_s: dict[str, float] = {}
+    for setting in _numeric_settings(plan, system):
+        half = setting.value // 2 if isinstance(setting.value, int) else setting.value / 2
+        try:
+            saving_s = now_s - _times(plan, setting.system_with(half)).longest_s
+        except UsageError:  # the system allows no lower value
+            continue
+        if saving_s >= SAVING_MIN * now_s:
+            savings_s[setting.description] = saving_s
+    best_s = max(savings_s.values(), default=0.0)
+    return [description for description, saving_s in savings_s.items() if saving_s >= best_s / 4]
+
+
+def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
+    if isinstance(system, HasOtherSettings):
+        yield from system.other_settings()
+    if plan.attach.enabled:  # the servers' own settings have replaced the plan's
+        return
+    settings = own_settings(plan)
+
+    def system_with(key: str, value: float) -> System:
+        return system_of(plan.replace(system_settings=msgspec.structs.replace(settings, **{key: value})))
+
+    names = {"lease_s": f"lease_s ({Option('lease_time_s')})"} if system.profile().lease else {}
+    yield from timeouts.numeric_settings(msgspec.structs.asdict(settings), system_with, names)
+
+
+def _long_times(profile: Profile) -> list[str]:
+    """The long times in a profile, each with its value, named by its key in a system file (rule 3)."""
+    if profile.lease:
+        times_s = {"[lease] duration_s": profile.lease.duration_s}
+    else:
+        times_s = {"detect_s": profile.timing.detect_s}
+    # A lease's default bounds follow from its duration, so the user has not written them.
+    if not (profile.lease and profile.lease.duration_s >= LONG_S / 2):
+        times_s |= {f"[claims] {promise}": bound_s for promise, bound_s in _bounds_s(profile).items()}
+    least_s = min(LONG_S, max(times_s.values()))
+    return [f"{key} is {durations.text(time_s)}" for key, time_s in times_s.items() if time_s >= least_s]

@@ -1,0 +1,108 @@
+"""The oldest release of a system that Onethrone supports, and what happens when it meets an older one.
+
+The model.  A plug-in lists its `OldestRelease`s in the class attribute `OLDEST_RELEASES`, and a system file under
+`[[oldest_releases]]`.  The table in docs/systems.md is generated from those.  An older release can arrive in two ways:
+
+1.  Onethrone is asked to start it, as NAME@VERSION or as a program on the hosts.  Our commands and configuration are
+    written for newer releases, so the run is refused before any server starts.
+2.  It is the user's own server, in a Compose file or an attached cluster.  Only the server knows its release, since an
+    image's tag may be `latest`.  Much may still work, so the run begins with a warning.  If the server cannot be
+    tested, the error names the release as the likely cause.
+
+>>> oldest = OldestRelease("etcd", "3.4", "Older releases have no JSON log.")
+>>> [oldest.excludes(version) for version in ("3.3.25", "3.4.0", "3.10.1", "main", "")]
+[True, False, False, False, False]
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from onethrone.harness import UsageError
+
+_NUMBERS = re.compile(r"v?(\d{1,9}(?:\.\d{1,9}){0,3})")
+_IN_OUTPUT = re.compile(r"\d{1,9}(?:\.\d{1,9}){1,3}")
+
+
+class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The oldest supported release of one product.
+
+    Attributes:
+        product: Its name for people, such as "PostgreSQL".  A system may consist of several products.  The first one
+            that it lists is the one whose version its log shows.
+        version: The oldest release that is supported, such as "3.4".
+        reason: One sentence that says what older releases lack.
+        setting: The system's setting that selects a release of this product, if it has such a setting.
+        command: A shell command that prints the version on a host, for a program that is installed there or uploaded.
+    """
+
+    product: str = ""
+    version: str = ""
+    reason: str = ""
+    setting: str = "version"
+    command: str = ""
+
+    def excludes(self, version: str) -> bool:
+        """Whether a release is known to be older.  A text that is not a version number is not."""
+        found, oldest = _numbers(version), _numbers(self.version)
+        shared = min(len(found), len(oldest))
+        return found[:shared] < oldest[:shared]
+
+    def describe(self, version: str) -> str:
+        """Says that this release is too old, without a final period."""
+        shown = ".".join(map(str, _numbers(version)))
+        return f"{self.product} {shown} is older than {self.version}, the oldest release that Onethrone supports"
+
+    @property
+    def remedy(self) -> str:
+        """What to do about a release that is too old."""
+        return f"{self.reason} Use {self.product} {self.version} or later.".strip()
+
+    def require(self, version: str, where: str = "") -> None:
+        """Raises UsageError if the release is too old."""
+        if self.excludes(version):
+            raise UsageError(self.describe(version), where=where, remedy=self.remedy)
+
+    def require_output(self, output: str, where: str) -> None:
+        """Raises UsageError if the output of `command` shows a release that is too old."""
+        if match := _IN_OUTPUT.search(output):
+            self.require(match[0], where)
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    match = _NUMBERS.match(version)
+    return tuple(map(int, match[1].split("."))) if match else ()
+
+
+def is_valid(oldest: OldestRelease) -> bool:
+    """Whether a system file has named the product, and given a version number."""
+    return bool(oldest.product and _NUMBERS.fullmatch(oldest.version))
+
+
+def of_class(plug_in: type) -> tuple[OldestRelease, ...]:
+    """What a plug-in declares.  It need not declare any."""
+    return tuple(getattr(plug_in, "OLDEST_RELEASES", ()))
+
+
+def require_for_settings(plug_in: type, settings: object) -> None:
+    """Raises UsageError if the settings select a release that is too old for this plug-in."""
+    for oldest in of_class(plug_in):
+        oldest.require(str(getattr(settings, oldest.setting, "")))
+
+
+def supported(plug_in: type, versions: Iterable[str]) -> tuple[str, ...]:
+    """Those values of the setting `version` that are not too old for this plug-in."""
+    limits = [oldest for oldest in of_class(plug_in) if oldest.setting == "version"]
+    return tuple(version for version in versions if not any(oldest.excludes(version) for oldest in limits))
+
+
+def warnings(declared: Iterable[OldestRelease], found: Mapping[str, str]) -> list[str]:
+    """A warning for each product whose running release is too old.  `found` has the versions, by product."""
+    return [
+        f"warning: {oldest.describe(found[oldest.product])}, so the results may be incomplete or wrong"
+        for oldest in declared
+        if oldest.excludes(found.get(oldest.product, ""))
+    ]
