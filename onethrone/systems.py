@@ -60,6 +60,7 @@ from onethrone.harness.systems.logs.log_formats import (
 )
 from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.packages.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import (
@@ -129,6 +130,7 @@ __all__ = [
     "Members",
     "MessageReader",
     "Node",
+    "OldestRelease",
     "OperationFailed",
     "OutcomeUnknown",
     "Port",

@@ -226,7 +226,8 @@ class RunOptions(TypedDict, total=False):
         Meta(ge=1, le=WEEK_S),
         Flag(
             "How long to inject faults and recover, such as 90s or 10m: at least 20 s with the default settings. "
-            "Default: 120 s, or longer for a system with slow elections (NATS: 300 s).",
+            "Default: 120 s, or longer for a system with slow elections (NATS: 300 s). "
+            "A system whose timeouts need more than an hour has no default.",
             "60s",
             key="time.limit_s",
         ),

@@ -39,6 +39,8 @@ SAVING_MIN = 0.1
 """A setting is a cause only if halving it saves at least this share of the time."""
 LONG_S = 120.0
 """From this length on, a time that is written out counts as a cause (rule 3)."""
+DERIVED_TIMEOUTS = 4
+"""A bound of up to this many timeouts is a default, or follows from the timeout.  It is not a cause of its own."""
 
 
 class _Times(NamedTuple):
@@ -98,7 +100,12 @@ def _times(plan: Plan, system: System) -> _Times:
 
 
 def _bounds_s(profile: Profile) -> dict[str, float]:
-    return {claim.promise: claim.bound_s for claim in profile.claims if claim.kind == "within"}
+    """The bounds that a run waits for, by promise.  It waits for convergence even if that is not claimed."""
+    return {
+        claim.promise: claim.bound_s
+        for claim in profile.claims
+        if claim.kind == "within" or claim.promise == "convergence"
+    }
 
 
 def _slow_settings(plan: Plan, system: System) -> list[str]:
@@ -133,12 +140,11 @@ def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
 
 def _long_times(profile: Profile) -> list[str]:
     """The long times in a profile, each with its value, named by its key in a system file (rule 3)."""
-    if profile.lease:
-        times_s = {"[lease] duration_s": profile.lease.duration_s}
-    else:
-        times_s = {"detect_s": profile.timing.detect_s}
-    # A lease's default bounds follow from its duration, so the user has not written them.
-    if not (profile.lease and profile.lease.duration_s >= LONG_S / 2):
-        times_s |= {f"[claims] {promise}": bound_s for promise, bound_s in _bounds_s(profile).items()}
+    timeout_s = profile.timing.detect_s
+    times_s = {"[lease] duration_s" if profile.lease else "detect_s": timeout_s}
+    for promise, bound_s in _bounds_s(profile).items():
+        if bound_s > DERIVED_TIMEOUTS * timeout_s:
+            of_store = profile.lease and promise == "convergence"
+            times_s[f"the store's bound of {promise}" if of_store else f"[claims] {promise}"] = bound_s
     least_s = min(LONG_S, max(times_s.values()))
     return [f"{key} is {durations.text(time_s)}" for key, time_s in times_s.items() if time_s >= least_s]

@@ -35,7 +35,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.container_on_host import NOT_STARTED
 from onethrone.harness.systems.interface import Program, ServerSpec, System
-from onethrone.harness.systems.oldest_releases import OldestRelease
+from onethrone.harness.systems.oldest_releases import OldestRelease, version_in
 from onethrone.harness.systems.packages import program_cache
 from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
@@ -275,7 +275,7 @@ def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostProgr
             return ""
 
     for (host, oldest), output in zip(checks, signals.thread_map(output_of, checks, CONNECTING_AT_ONCE), strict=True):
-        oldest.require_output(output, where=host)
+        oldest.require(version_in(output), where=host)
 
 
 def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:

@@ -46,13 +46,27 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     command: str = ""
 
     def excludes(self, version: str) -> bool:
-        """Whether a release is known to be older.  A text that is not a version number is not."""
+        """Whether a release is known to be older.
+
+        Args:
+            version: The release, such as "3.3.25" or "v1.7.3+ent".
+
+        Returns:
+            True if it is too old.  False for a text that is not a version number.
+        """
         found, oldest = _numbers(version), _numbers(self.version)
         shared = min(len(found), len(oldest))
         return found[:shared] < oldest[:shared]
 
     def describe(self, version: str) -> str:
-        """Says that this release is too old, without a final period."""
+        """Says that this release is too old.
+
+        Args:
+            version: The release.
+
+        Returns:
+            One sentence, without a final period.
+        """
         shown = ".".join(map(str, _numbers(version)))
         return f"{self.product} {shown} is older than {self.version}, the oldest release that Onethrone supports"
 
@@ -62,14 +76,23 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"{self.reason} Use {self.product} {self.version} or later.".strip()
 
     def require(self, version: str, where: str = "") -> None:
-        """Raises UsageError if the release is too old."""
+        """Refuses a release that is too old.
+
+        Args:
+            version: The release.
+            where: The host or the path that has it.
+
+        Raises:
+            UsageError: It is too old.
+        """
         if self.excludes(version):
             raise UsageError(self.describe(version), where=where, remedy=self.remedy)
 
-    def require_output(self, output: str, where: str) -> None:
-        """Raises UsageError if the output of `command` shows a release that is too old."""
-        if match := _IN_OUTPUT.search(output):
-            self.require(match[0], where)
+
+def version_in(output: str) -> str:
+    """The first version number in what an `OldestRelease.command` has printed, or ""."""
+    match = _IN_OUTPUT.search(output)
+    return match[0] if match else ""
 
 
 def _numbers(version: str) -> tuple[int, ...]:

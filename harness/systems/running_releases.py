@@ -21,7 +21,7 @@ from onethrone.harness.systems.logs.log_formats import LogFormat, ServerNames
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import HostTime, ProcessStarted
 
-_MAY_NAME_RELEASE = re.compile(r"version|starting", re.IGNORECASE)
+_MAY_NAME_RELEASE = re.compile(r"version|starting|\) \d+\.\d", re.IGNORECASE)
 """Parsing a long log takes seconds, and only these lines matter."""
 
 

@@ -20,6 +20,11 @@ from onethrone.harness import Option
 from onethrone.harness.cli import commands
 from onethrone.harness.plan.options import OPTIONS
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.systems import oldest_releases, registry
+from onethrone.harness.systems.catalog import descriptions
+from onethrone.harness.systems.compose import knowledge
+from onethrone.harness.systems.lease import stores
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
 from onethrone.nemesis.kinds.interface import PORT, Param, When
@@ -27,7 +32,8 @@ from onethrone.nemesis.scenarios import SCENARIOS, Among
 from tests.support.paths import ROOT
 
 PAGES = {
-    name: ROOT / f"docs/{name}.md" for name in ("commands", "faults", "judging", "plans", "scenarios", "schedules")
+    name: ROOT / f"docs/{name}.md"
+    for name in ("commands", "faults", "judging", "plans", "scenarios", "schedules", "systems")
 }
 WHEN_FIELDS = {
     "event": "the event",
@@ -58,9 +64,27 @@ def tables() -> dict[str, list[Row]]:
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
         ],
         "| promise | statement | codes of its violations |": list(_promises()),
+        "| system | oldest supported release | why |": [
+            (system, f"{oldest.product} {oldest.version}", oldest.reason)
+            for system, declared in oldest_releases_by_system().items()
+            for oldest in declared
+        ],
         "| key of a plan | meaning |": list(_plan_keys(Plan(), "")),
         **{f"| key in `[{name}]` | meaning |": list(_plan_keys(table, f"{name}.")) for name, table in _plan_tables()},
     }
+
+
+def oldest_releases_by_system() -> dict[str, tuple[OldestRelease, ...]]:
+    """What each built-in system and lock service declares, by its label in the docs.  Our server has no releases."""
+    names = sorted({*registry.names(), *descriptions()} - {registry.DEFAULT})
+    declared = {f"`{name}`": knowledge.oldest_releases_of(name) for name in names}
+    return declared | {
+        f"`--store {file.stem}`": _declared_by(str(file)) for file in sorted(stores.FILES.glob("*.toml"))
+    }
+
+
+def _declared_by(system: str) -> tuple[OldestRelease, ...]:
+    return oldest_releases.of_class(registry.load(system))
 
 
 def updated(page: str) -> str:

@@ -127,9 +127,7 @@ class PySyncObj:
 
     Settings = PySyncObjSettings
     OLDEST_RELEASES = (
-        OldestRelease(
-            "pysyncobj", "0.3.5", "Older releases lack the transport class that shows their votes."
-        ),
+        OldestRelease("pysyncobj", "0.3.5", "Older releases lack the transport class that shows their votes."),
     )
 
     def __init__(self, settings: PySyncObjSettings, ensemble: Ensemble) -> None:

@@ -42,7 +42,6 @@ def bound_s(system: System) -> float:
         ("etcd", "flags=--name 'a", "flags: a quotation mark is not closed"),
         ("etcd", "config=max-wals: 3\n'heartbeat-interval' : 900", "config: heartbeat-interval: use the setting"),
         ("etcd", "config=client-transport-security:\n  auto-tls: true", "neither TLS"),
-        ("etcd", "version=3.3.15", "version: etcd 3.3.15 has no JSON log"),
         ("etcd", "program=bin/etcd", "program: give an absolute path"),
         ("nats", "flags=-l /dev/null", "flags: l: a run must be able to parse the log"),
         ("nats", 'config=max_payload: 1MB, PING_INTERVAL "9s"', "config: ping_interval: use the setting"),
@@ -129,7 +128,7 @@ def test_each_host_runs_its_own_release_of_etcd() -> None:
         Program("etcd", debian="etcd-server"),
     ]
     assert ensemble.profile().systems["n3"] == "etcd 3.4.16"
-    with pytest.raises(UsageError, match="has no JSON log"):
+    with pytest.raises(UsageError, match="the oldest release"):
         mixed.create("etcd", {"n3": "etcd@3.3.15"}, None, THREE)
 
 

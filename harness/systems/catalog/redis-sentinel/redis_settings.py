@@ -47,7 +47,7 @@ def _leads_here(process: on_host.Process, endpoint: str, identity: str) -> bool:
 def _config(connection: Any) -> dict[str, str]:
     """Many take the command CONFIG away.  INFO then shows a replica's priority, and that a primary needs replicas."""
     try:
-        return config_get(connection, "*replica*", "*slave*")
+        return dict(config_get(connection, "*replica*", "*slave*"))
     except ERRORS:
         state = info(connection, "replication")
         needs = int(state["connected_slaves"]) if "min_slaves_good_slaves" in state else 0

@@ -202,7 +202,7 @@ def test_no_container_can_replace_a_script_of_the_catalog(compose: Path, tmp_pat
         ('system = "riak"', "needs one of"),
         ('start = "db"', "has no effect beside compose"),
         (ETCD + 'settings.program = "/bin/sh"', "needs a number"),
-        (ETCD.replace("3000", "0"), "election_ms"),
+        (ETCD.replace("3000", "0"), "election-timeout is 0"),
         (ETCD.replace("1379", "99999"), "client_ports"),
     ],
 )

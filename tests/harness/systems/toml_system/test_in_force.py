@@ -25,7 +25,7 @@ from onethrone.harness.systems.interface import Ensemble, Node, Profile
 from onethrone.harness.systems.toml_system import commands_on_host, in_force, schema
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
 from onethrone.harness.systems.toml_system.in_force import Answer
-from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.harness.systems.toml_system.tables import InForceTable, SystemFile
 
 THING = """
 start = "thingd"
@@ -121,6 +121,20 @@ def test_attaching_says_why_it_has_no_bounds(tmp_path: Path, answer: dict[str, A
 )
 def test_doubtful_answers_leave_the_bounds_unknown(other: Answer, problem: str) -> None:
     assert problem in in_force.combined(FILE, {"a": Answer({"mode": "fast"}), "b": other}).no_bounds
+
+
+def test_only_a_command_that_fails_makes_the_settings_unreadable() -> None:
+    crashing = SystemFile(in_force=InForceTable(f"{sys.executable} -c '{{}}[\"min-replicas-to-write\"]'"))
+    answers = {"a": Answer(no_bounds="it uses TLS")}
+    assert not in_force.combined(crashing, answers).unreadable
+    assumed = in_force.combined(crashing, answers | in_force.ask(crashing, {"b": run_here}))
+    assert assumed.unreadable
+    assert "KeyError: 'min-replicas-to-write'" in assumed.no_bounds
+
+
+def test_an_attached_timeout_beyond_every_range_is_named(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"the servers' wait_s is 360000 \(100 h\), which is outside the range"):
+        attached(tmp_path, a={"settings": {"wait_s": 360_000}})
 
 
 def test_a_decider_is_found_by_any_of_its_names() -> None:
