@@ -36,7 +36,7 @@ from onethrone.api import Run
 from onethrone.cluster import Cluster, describe_unknown
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.plan import candidate_options
+from onethrone.harness.plan import candidate_options, supplies
 from onethrone.harness.results import folder as folders
 from onethrone.harness.systems import notation
 from onethrone.nemesis import SEED_MAX
@@ -158,7 +158,12 @@ class Clusters:
 
     def options_for(self, item: pytest.Item) -> dict[str, Any]:
         """The fixture `onethrone_options`."""
-        options = _state(item).options = self.completed(ClusterRequest(item, _options(item)[1]))
+        uploads = self.config.getoption("onethrone_upload") or ()
+        try:
+            supplied = supplies.completed_test(_options(item)[1], item.path.parent, uploads)
+        except UsageError as error:
+            raise pytest.fail.Exception(str(error), pytrace=False) from None
+        options = _state(item).options = self.completed(ClusterRequest(item, supplied))
         return dict(options)
 
     def completed(self, request: ClusterRequest) -> dict[str, Any]:

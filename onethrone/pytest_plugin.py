@@ -39,6 +39,7 @@ _SETTINGS = {
     "keep_runs": ("N", "Of each test's earlier runs, keep the last N that failed and the last N others. Default: 3."),
     "unknown": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
 }
+_UPLOAD = "For the test in a pack: supply a file or folder that the pack left out. May be given several times."
 _CONSENT = "Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission."
 
 
@@ -50,6 +51,7 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
         group.addoption(f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text.format("the marker's, or "))
         parser.addini(f"onethrone_{name}", text.format(""))
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
+    group.addoption("--onethrone-upload", action="append", metavar="PATH", help=_UPLOAD)
 
 
 def pytest_configure(config: pytest.Config) -> None:

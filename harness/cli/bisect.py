@@ -20,6 +20,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    SUPPLIES,
     VERBOSE,
     RunPath,
     flags,
@@ -29,7 +30,7 @@ from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.common.toml import did_you_mean
-from onethrone.harness.plan import checks, system_option, trust
+from onethrone.harness.plan import checks, supplies, system_option, trust
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import Options
@@ -70,7 +71,7 @@ RUNS, RUNS_MAX = 3, 1000
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
-@flags("hosts", *SAFETY, system="The system under test. Default: the one in RUN's plan.")
+@flags("hosts", *SAFETY, system="The system under test. Default: the one in RUN's plan.", **SUPPLIES)
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print bisect.json and its folder.")
@@ -174,7 +175,9 @@ def _new_bisection(
     from onethrone.harness.simulator.source_run import broken_promises
 
     file = schedule_file(run)
-    plan, _ = source_plan(None, run, str(options.get("hosts", "")), trust_of(options))
+    supplied = supplies.Supplies.of(options)
+    supplies.refuse_other_settings(supplied.settings, file.with_name("plan.toml"))
+    plan, _ = source_plan(None, run, str(options.get("hosts", "")), trust_of(options), supplied)
     original_mix = plan.hosts.systems
     plan = system_option.apply(plan, str(options["system"])) if "system" in options else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))

@@ -266,7 +266,8 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
     for notice in () if ctx.params.get("quiet") else notices:
         click.echo(f"onethrone: {notice}", err=True)
     system = described_system(system, list(options.get("settings", ())), boots=boots)
-    others = {keyword: value for keyword, value in options.items() if keyword not in candidate_options.KEYWORDS}
+    used = set(candidate_options.KEYWORDS) - ({"upload"} if candidate_options.supplies_a_pack(options) else set())
+    others = {keyword: value for keyword, value in options.items() if keyword not in used}
     return typing.cast(Options, others | ({"system": system} if system else {}))
 
 
@@ -282,5 +283,10 @@ def described_system(system: str, changes: Sequence[str] = (), *, boots: bool = 
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")
+SUPPLIES = {
+    "upload": "Supply a file or folder that a pack left out, as PATH or NAME=PATH.",
+    "settings": "Supply a secret that a pack left out.",
+}
+"""The options of commands that repeat a pack without changing it, each with its help there."""
 SAFETY = ("yes_i_own_these_hosts", "trust", "max_down", "never")
 """The options of every command that injects faults on hosts."""

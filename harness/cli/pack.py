@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import shlex
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import click
@@ -13,14 +13,15 @@ import click
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath, flag
-from onethrone.harness.common import toml
-from onethrone.harness.plan import custom
+from onethrone.harness.common.terminal import printable
+from onethrone.harness.pack import packing
+from onethrone.harness.pack.packing import Pack
 from onethrone.harness.plan import file as plan_file
-from onethrone.harness.results import packed_run
+from onethrone.harness.plan import supplies
+from onethrone.harness.plan.left_out import FILE
 from onethrone.harness.runs import programs
-from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import copies
-from onethrone.harness.systems.toml_system import placeholders, schema, sources
+from onethrone.harness.systems.toml_system import sources
 
 
 @click.command()
@@ -41,36 +42,50 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
       onethrone check pysyncobj-0.3.14-two-leaders.zip
 
     Every command that takes a run also takes this file, and unpacks it next to itself.
+
+    Secrets, files that look like secrets, and uploads are left out.  The command lists them, and says how the
+    receiver supplies each one.
     """
-    click.echo(pack := packed_run.pack(run, out))
-    for line in (*_contents(run), f"its receiver runs it with: onethrone run --schedule {shlex.quote(pack.name)}"):
-        click.echo(f"onethrone: {line}", err=True)
+    packed = packing.pack(run, out)
+    click.echo(packed.path)
+    command = f"onethrone run --schedule {shlex.quote(packed.path.name)}"
+    lines = [*_to_supply(packed, run), *_masked(packed, run), f"its receiver runs it with: {command}"]
+    for line in lines:
+        click.echo(f"onethrone: {printable(line)}", err=True)
 
 
-def _contents(run: Path) -> Iterator[str]:
-    """What the pack lacks, and what was masked in it."""
-    uploads = [record.origin for record in programs.recorded(run) if record.is_local]
-    for path in dict.fromkeys([*uploads, *_code_left_behind(run)]):
-        yield f"the pack does not include {path}; send that separately"
-    variables = copies.variables_in(run)
-    if variables:
+def _to_supply(packed: Pack, run: Path) -> Iterator[str]:
+    """What the pack lacks, and how its receiver supplies that."""
+    for item in packed.needed:
+        if item.kind != FILE:
+            yield f"the pack does not include the secret {item.name}; its receiver must {item.how_to_set}"
+            continue
+        origin = packed.origins.get(item, item.name)
+        is_private = supplies.needs_upload(item) or any(sources.secret_files(Path(origin)))
+        how = item.how_to_upload if is_private else f"put it beside the pack as {item.name}, or {item.how_to_upload}"
+        yield f"the pack does not include {origin}; send that separately, and its receiver must {how}"
+    marked = [str(packed.origins.get(item, item.name)) for item in packed.needed if item.kind == FILE]
+    for record in {record.origin: record for record in programs.recorded(run) if record.is_local}.values():
+        if not any(fnmatchcase(record.origin, f"*{path.replace('{version}', '*')}") for path in marked):
+            yield f"the pack does not include {record.origin}; its receiver needs it under the same name"
+    with contextlib.suppress(UsageError):  # a run may lack its plan
+        plan = plan_file.read(run / "plan.toml")
+        for reference in (plan.system, *(plan.promises or ()), plan.workload.custom_client):
+            module = reference.rpartition(":")[0]
+            if all(part.isidentifier() for part in module.split(".")) and not module.endswith(".py"):
+                yield f"the pack does not include the module {module}; its receiver needs it in the working directory"
+    if variables := copies.variables_in(run):
         yield f"its receiver must set {join_with_and(list(variables))}"
-    if masked := [name for name in variables if variables[name]]:
+
+
+def _masked(packed: Pack, run: Path) -> Iterator[str]:
+    """What was masked, and what may still be there."""
+    for name in packed.omitted:
+        yield f"the pack does not include {name}, which may hold a secret; no rerun needs it"
+    variables = copies.variables_in(run)
+    if masked := list(dict.fromkeys([*(name for name in variables if variables[name]), *packed.masked])):
         yield f"masked: the values of {join_with_and(masked)}, and those of their parts that look like secrets"
-    if others := [name for name in variables if not variables[name]]:
+    if others := [*(name for name in variables if not variables[name]), *packed.common]:
         yield f"logs may show {join_with_and(others)}: short values, common words, host names and paths are not masked"
     nothing = "nothing else" if masked else "nothing"
     yield f"{nothing} was masked; check the run's logs and files for secrets before you share it"
-
-
-def _code_left_behind(run: Path) -> Iterator[str]:
-    with contextlib.suppress(UsageError):  # a run may lack its plan
-        plan = plan_file.read(run / "plan.toml")
-        yield from map(str, custom.files_of(plan))
-        if notation.is_file(plan.system):
-            system, table = Path(plan.system), toml.read(run / "plan.toml")["system"]
-            settings = table.get(system.name) if isinstance(table, dict) else None  # `read` leaves them out
-            names = sources.names(schema.document_of(system), placeholders.defaults(settings or {}, []))
-            yield from (name for name in names if not os.path.isfile(sources.copy_path(system, name)))
-        elif ":" in plan.system:
-            yield f"the plug-in {plan.system}"

@@ -28,6 +28,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    SUPPLIES,
     VERBOSE,
     Duration,
     RunPath,
@@ -39,6 +40,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.terminal import Row, colored, with_rows
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan import supplies
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
@@ -108,7 +110,7 @@ class _Options:
     default=1,
     help="On hosts: keep a schedule if this many of its tries fail.",
 )
-@flags(*SAFETY)
+@flags(*SAFETY, **SUPPLIES)
 @RESULTS
 @JSON
 @QUIET
@@ -173,7 +175,7 @@ def _check_run(options: _Options) -> Plan | None:
     run = options.run
     if options.failures > options.tries:
         raise UsageError(f"--failures {options.failures} needs --tries {options.failures} or more")
-    plan = _plan_on_hosts(run, "trust" in options.of_run, options.promise)
+    plan = _plan_on_hosts(run, "trust" in options.of_run, options.promise, supplies.Supplies.of(options.of_run))
     if "max_down" in options.of_run or "never" in options.of_run:
         if plan is None:
             raise UsageError(
@@ -281,7 +283,7 @@ def _has_files(folder: Path) -> bool:
     return folder.is_dir() and any(folder.iterdir())
 
 
-def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
+def _plan_on_hosts(run: Path, trusted: bool, promise: str, supplied: supplies.Supplies) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
     from onethrone.harness.plan import checks, custom
     from onethrone.harness.plan.file import load, read
@@ -291,6 +293,7 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
     from onethrone.harness.systems import registry
 
     file = (run if run.is_dir() else run.parent) / "plan.toml"
+    supplies.refuse_other_settings(supplied.settings, file)
     if not file.is_file():
         return None
     plan = read(file)
@@ -300,7 +303,7 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
         return None  # the simulator needs nothing that the plan brings
     if is_custom:
         refuse_if_it_needs_its_test(file.parent, promise, "shrink")
-    plan = checks.check(load(file, Trust(trusted), of_run=True), file)
+    plan = checks.check(load(file, Trust(trusted), of_run=True, supplied=supplied), file)
     return custom.for_search(plan, promise) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
 
 

@@ -3,7 +3,7 @@
     test/test_pysyncobj_durability.py      the system, its release and settings, and the faults as data
     test/test_pysyncobj_durability.toml    only if the plan has more than that, such as observers or bounds
     test/thing.toml, thing.files/          only for a system file that has no original here (`plan.originals`)
-    .packed-test/                          otherwise, the test with that copy, for a pack
+    .packed-test/                          for a pack, if the test needs the user's files: it runs that copy instead
 
 The rules:
 
@@ -124,7 +124,7 @@ _SET_ENVIRONMENT = """\
         monkeypatch.setenv(name, os.environ.get(name, default))
 """
 _WARN_OF_COPY = """\
-    if onethrone_options["system"] == SYSTEM:
+    if str(onethrone_options["system"]).startswith(f"{HERE}/"):
         remedy = "To test your current code, give its system file to --onethrone-system."
         warnings.warn(f"This test runs the copy of the code in {HERE}. {remedy}", stacklevel=1)
 """
@@ -149,7 +149,7 @@ def write(plan: Plan, schedule: Schedule, case: Case, story: str, out: Path) -> 
         if folder.exists():
             shutil.rmtree(folder)
     original = originals.of(Path(plan.system), _values(plan)) if notation.is_file(plan.system) else None
-    if original:
+    if original or _code(plan, None, _values(plan), out).files:
         _write(plan, schedule, case, story, out / PACKED_TEST, None)
     return _write(plan, schedule, case, story, out / TEST, original)
 
@@ -160,6 +160,8 @@ def _write(plan: Plan, schedule: Schedule, case: Case, story: str, folder: Path,
     file = folder / f"test_{_identifier(name)}_{_identifier(case.promise)}.py"
     release, settings = _release_and_settings(plan, original)
     code = _code(plan, original, settings, folder.resolve())
+    if folder.name == PACKED_TEST:
+        code = code.without_project()
     if code.is_copy:
         system_file.copy(Path(plan.system), folder / Path(plan.system).name, _values(plan))
     definitions, keywords = list(code.definitions()), list(_keywords(plan, code))
@@ -223,6 +225,10 @@ class _Code(NamedTuple):
     """What to write for an absolute path: a constant of the test, and the path from there."""
     environment: dict[str, str]
     is_copy: bool
+
+    def without_project(self) -> _Code:
+        """For a pack, whose receiver has no such project.  `harness.pack` replaces the absolute paths with markers."""
+        return self._replace(files=[], paths={path: new for path, new in self.paths.items() if new[0] == "HERE"})
 
     def imports(self) -> Iterator[str]:
         if self.environment:

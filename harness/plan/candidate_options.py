@@ -33,12 +33,19 @@ def candidates_of(options: Options) -> CandidateOptions:
     )
 
 
+def supplies_a_pack(options: Options) -> bool:
+    """Whether `upload` names what a pack left out (`harness.plan.supplies`), and not the files of a candidate."""
+    return bool(options.get("schedule") or options.get("plan")) and not options.get("candidate")
+
+
 def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     """The system as `--system` takes it, or "" if none is given; and notices.  Raises UsageError.
 
     The file of a candidate exists until `resources` is closed.
     """
     options, named = candidates_of(given), os.fspath(given.get("system") or "")
+    if supplies_a_pack(given):
+        options = dataclasses.replace(options, uploads=())
     if options == CandidateOptions():
         return named, []
     if named:

@@ -20,7 +20,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan import attach, custom, latency, speedup, thresholds
+from onethrone.harness.plan import attach, custom, latency, left_out, speedup, thresholds
 from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
@@ -51,8 +51,21 @@ def check(plan: Plan, where: Path | str) -> Plan:
     return plan
 
 
+def _left_out_problems(plan: Plan) -> list[Problem]:
+    """A marker must never be used as a value, as it would be if a pack's system file were named directly."""
+    settings = msgspec.structs.astuple(plan.system_settings) if plan.system_settings else ()
+    values = [settings, plan.attach.start, plan.hosts.power_command]
+    items = left_out.items_in(values, [Path(plan.system)] if notation.is_file(plan.system) else [])
+    if not items:
+        return []
+    names = ", ".join(item.name for item in items)
+    return [Problem("", "system", f"this comes from a pack that left out {names}; give the pack itself to --schedule")]
+
+
 def problems(plan: Plan) -> list[Problem]:
     """Everything that is wrong with a plan."""
+    if incomplete := _left_out_problems(plan):
+        return incomplete
     ensemble = plan.ensemble
     result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
     result += [

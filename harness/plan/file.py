@@ -10,8 +10,9 @@ import msgspec
 
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import KeyPath, Problem
-from onethrone.harness.plan import checks, originals, toml_document, trust
+from onethrone.harness.plan import checks, originals, supplies, toml_document, trust
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.compose import file as compose_file
@@ -40,15 +41,17 @@ def load(
     of_run: bool = False,
     also: Iterable[UnsafeValue] = (),
     resumed: Path | None = None,
+    supplied: Supplies = NO_SUPPLIES,
 ) -> Plan:
     """Read a plan to run it, and import its plug-in.  Raises UsageError; see `trust.admit` for the arguments.
 
     A plan of which every key could be read is not checked yet (`harness.plan.checks`): options of the command line may
-    still change it.
+    still change it.  The plan of a pack is completed with what is `supplied`.
     """
     problems: list[Problem] = []
     parsed = toml_document.read(path, Plan)
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
+    admitted = supplies.completed_plan(admitted, path.parent, supplied)
     plan = toml_document.decode(admitted, Plan, problems)
     if problems:
         others = independent(problems, checks.problems(plan))

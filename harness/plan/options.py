@@ -363,7 +363,10 @@ class RunOptions(TypedDict, total=False):
     pypi: Annotated[
         Sequence[str], Flag("Give the candidate this Python package; `bisect` searches the first.", "NAME[==VERSION]")
     ]
-    upload: Annotated[Sequence[StrPath], Flag("Also send this file or folder to the candidate's working directory.")]
+    upload: Annotated[
+        Sequence[StrPath],
+        Flag("Also send this file or folder to the candidate's working directory, or supply one that a pack left out."),
+    ]
     probe: Annotated[
         str, Flag("For a candidate that cannot print ACT: a command that exits with 0 on a host that acts.", "COMMAND")
     ]

@@ -79,6 +79,12 @@ def of(
     return _after_move(note.original, Path(note.copy), system.resolve()) if note and note.original else None
 
 
+def noted_folder(system: Path) -> Path | None:
+    """The folder in which the user named the system of this copy.  The note may be forged, so only show this path."""
+    note = files.read_record(sources.folder_of(system) / sources.ORIGINAL, _Note)
+    return Path(note.original.folder) if note and note.original else None
+
+
 def _after_move(original: Original, old: Path, new: Path) -> Original:
     """Where the original is, now that its run has moved from `old` to `new` (rule 3)."""
     below = old.relative_to(os.path.commonpath([old, original.folder])).parts

@@ -29,6 +29,7 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.common.embedding import notify
 from onethrone.harness.hosts import STATE_DIRECTORY
+from onethrone.harness.plan import left_out, supplies
 from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
@@ -94,6 +95,8 @@ _SSH_KEYWORD = re.compile(
 """Lines of an OpenSSH config that run or load something, or say what is sent where."""
 _CHOSEN = re.compile(r"(store|compose|files)\b.*\.(then|else)\b|(store|compose|files\..*\.from) = .*\{", re.DOTALL)
 """A line KEY = VALUE of a system file in which a condition or a placeholder chooses another file."""
+_LEFT_OUT = "left out"
+"""The key under which a listing shows what the receiver of a pack has to supply."""
 _INCLUDES_MAX = 32
 _SHOWN_WIDTH = 800
 """Characters in a line of a listing.  An error would leave out the middle of a much longer one."""
@@ -122,7 +125,7 @@ class UnsafeValue(NamedTuple):
             description = Path(notation.file_in(self.value))
             checks = (_depends_on_settings, _configures_plug_in, _names_your_files, _needs_compose)
             return any(check(description) for check in checks)
-        return self.is_system or _matches(self.key, ("system.*", "ensemble.*"))
+        return self.is_system or _matches(self.key, ("system.*", "ensemble.*", _LEFT_OUT))
 
 
 class Trust(NamedTuple):
@@ -177,8 +180,10 @@ def admit(
     keys = {item.key for item in unsafe_values(document)}
     unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
     admitted = _without(document, {*CONSENT, *unused})
-    if not trust.granted and (unsafe := [*unsafe_values(admitted), *also, *(_links_out(resumed) if resumed else ())]):
-        raise Untrusted(path, unsafe)
+    if not trust.granted:
+        links = _links_out(resumed) if resumed else ()
+        if unsafe := [*unsafe_values(admitted), *_left_out(admitted, path.parent), *also, *links]:
+            raise Untrusted(path, unsafe)
     if _consent(document) and not quiet:
         notify(f"{path}: you did not make this run here, so its consent does not count")
     return admitted
@@ -342,6 +347,12 @@ def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
     return remaining
 
 
+def _left_out(document: dict[str, Any], folder: Path) -> Iterator[UnsafeValue]:
+    """What a pack would take from this machine, in place of the files and secrets that it lacks."""
+    for item in left_out.items_in(document, left_out.systems_of(document)):
+        yield UnsafeValue(_LEFT_OUT, supplies.describe(item, folder))
+
+
 def _links_out(folder: Path) -> Iterator[UnsafeValue]:
     inside = os.path.realpath(folder)
     try:
@@ -409,7 +420,7 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     compose = schema.compose_file_of(description)
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
-    named = (sources.find(description, source) for source in sources.names(document))
+    named = (sources.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
     return [
         *(f"{key} = {value}" for key, value in _strings(shown)),
         *(f"the store: {line}" for line in ([] if is_store else _store_commands(document, description))),
@@ -437,7 +448,7 @@ def _store_commands(document: dict[str, Any], description: Path) -> list[str]:
 
 def _effect_of(program: Program) -> str:
     """What fetching a program does on this machine, beyond a download."""
-    if program.upload:
+    if program.upload and not left_out.items_in(program.upload):
         return f"{os.path.realpath(program.upload)} is uploaded to each host, or the path that the settings give"
     if program.pypi:
         return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine"

@@ -19,7 +19,7 @@ import shutil
 import stat
 import zipfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from pathlib import Path
 
@@ -53,17 +53,18 @@ _DATE = (1980, 1, 1, 0, 0, 0)
 _CHUNK = 1 << 20
 
 
-def pack(run: Path, out: Path | None = None) -> Path:
+def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = None) -> Path:
     """Pack a run's folder into `out`, and return that.  Raises UsageError.
 
     The default is the file `name_of` in the working directory, with a number if something else has that name.
+    `paths` are packed in place of `files_of` the run.  That is how `harness.pack` keeps secrets out.
     """
-    folder = _folder(run)
+    folder = run_folder(run)
     path = out or Path(name_of(folder))
     partial_path = files.temporary_path(path)
     try:
         with zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive, working("packing") as work:
-            sources = _sources(folder)
+            sources = dict(sorted((files_of(folder) if paths is None else paths).items()))
             work.total = sum(source.stat().st_size for source in sources.values())
             sums = "".join(f"{_add(archive, source, name, work)}  {name}\n" for name, source in sources.items())
             archive.writestr(_info(SUMS), sums)
@@ -162,7 +163,7 @@ class _InvalidArchive(Exception):
 # ---- into the archive ------------------------------------------------------------------------------------------------
 
 
-def _folder(run: Path) -> Path:
+def run_folder(run: Path) -> Path:
     """The run's folder, wherever a link such as `latest` leads.  Raises UsageError."""
     try:
         locate(run)
@@ -173,7 +174,7 @@ def _folder(run: Path) -> Path:
     return run.resolve()
 
 
-def _sources(folder: Path) -> dict[str, Path]:
+def files_of(folder: Path) -> dict[str, Path]:
     """The files to pack, by their names in the archive, in order."""
     sources = {name: folder / name for name in _names(folder)}
     for test in shrink_file.tests_of(folder):

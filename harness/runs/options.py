@@ -40,6 +40,7 @@ from onethrone.harness.plan import (
     originals,
     run_length,
     speedup,
+    supplies,
     system_option,
     toml_document,
     trust,
@@ -50,6 +51,7 @@ from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import on_hosts, spec_with_spares
 from onethrone.harness.plan.options import OPTIONS, Options, StrPath
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
@@ -83,7 +85,10 @@ def plan_of(
     if not (hosts or source.plan_file):
         hosts = default_hosts(system, changes) or (f"lab:{_lab_size(options, source)}" if default_lab else "")
     trusted = source.trust._replace(granted=source.trust.granted or dry_run)
-    plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
+    plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted, Supplies.of(options, changes))
+    if changes and source.plan_file:
+        own = plans.own_settings(plan).__struct_fields__
+        changes = supplies.other_settings(changes, toml_document.read(source.plan_file, plans.Plan), own)
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
     plan = _with_compose_file(plan, resources, changes, dry_run)
@@ -384,7 +389,11 @@ def trust_of(options: Options) -> trust.Trust:
 
 
 def source_plan(
-    plan_path: Path | None, schedule: Path | None, hosts: str | None, trusted: trust.Trust = trust.NO_TRUST
+    plan_path: Path | None,
+    schedule: Path | None,
+    hosts: str | None,
+    trusted: trust.Trust = trust.NO_TRUST,
+    supplied: Supplies = NO_SUPPLIES,
 ) -> tuple[plans.Plan, list[Text]]:
     """The plan that the options change: the one that is given, or that of the schedule's run, and notices."""
     if not (plan_path or schedule or hosts):
@@ -402,7 +411,9 @@ def source_plan(
         )
     saved_plan = None if plan_path or schedule is None else _saved_plan(schedule, needed=not hosts)
     source = plan_path or saved_plan
-    plan = load(source, trusted, of_run=saved_plan is not None) if source else plans.Plan()
+    if supplied.uploads and not source:
+        raise UsageError("this schedule is not in a pack from which files were left out", where=Option("upload"))
+    plan = load(source, trusted, of_run=saved_plan is not None, supplied=supplied) if source else plans.Plan()
     if not hosts:
         return plan, []
     notices: list[Text] = []

@@ -94,6 +94,24 @@ def _parse(path: Path) -> tuple[dict[str, Any], Header] | None:
         return None
 
 
+def is_copy(path: Path) -> bool:
+    """Whether a file is a run's copy of a Compose file."""
+    return is_compose_file(path) and _parse(path) is not None
+
+
+def mounts_left_behind(path: Path) -> list[str]:
+    """The paths that a copy mounts from the original's machine, as it writes them."""
+    if (parsed := _parse(path)) is None:
+        return []
+    document, header = parsed
+    try:
+        model = msgspec.convert(document, Model)
+    except (msgspec.ValidationError, RecursionError):
+        return []
+    paths = (content.file for name in model.services for _, _, content in model.mounts_of(name))
+    return [path for path in dict.fromkeys(paths) if path and path.replace("$$", "$") not in header.mounts]
+
+
 def read(path: Path) -> Copy | None:
     """None if the file is no copy.  Raises UsageError."""
     if (parsed := _parse(path)) is None:

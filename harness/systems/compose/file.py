@@ -267,11 +267,24 @@ def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterato
 # ---- the secrets of a copy -------------------------------------------------------------------------------------------
 
 
-def _secrets_for(header: Header, path: Path) -> dict[str, str]:
+def missing_secrets(path: Path) -> list[str]:
+    """The variables that a run's copy needs, and that nothing supplies.  Raises UsageError."""
+    if (saved := copies.read(path)) is None:
+        return []
+    known = _known_secrets(saved.header)
+    return [name for name in saved.header.variables if name not in known]
+
+
+def _known_secrets(header: Header) -> dict[str, str]:
     known = dict(os.environ) | _inherited().get(header.origin, {})
     if not known.keys() >= set(header.variables) and os.path.isfile(header.origin):
         with contextlib.suppress(UsageError):
             known = _read_original(Path(header.origin), header.settings)[1].values | known
+    return known
+
+
+def _secrets_for(header: Header, path: Path) -> dict[str, str]:
+    known = _known_secrets(header)
     if missing := [name for name in header.variables if name not in known]:
         raise UsageError(
             f"this copy leaves its secrets out, and needs {join_with_and(missing)}",

@@ -94,7 +94,7 @@ def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
     if _SECRET_NAME.search(name):
         return False
     is_release = name.lower().endswith(("version", "tag"))  # it may be the hash of a commit
-    is_plain = re.fullmatch(r"[\w./:,+-]*", value) and (is_release or _is_path(value) or not _has_key(value))
+    is_plain = re.fullmatch(r"[\w./:,+-]*", value) and (is_release or is_path(value) or not has_key(value))
     return _is_known(value, words) or bool(_SETTING_NAME.search(name) and is_plain)
 
 
@@ -124,7 +124,7 @@ def _parts(name: str, text: str, depth: int = 0) -> Iterator[str]:
     members = list(_members(name, text))
     pairs = members or list(_pairs(text))
     for key, value in pairs:
-        is_secret = _is_secret_name(key) and not _is_path(value)
+        is_secret = _is_secret_name(key) and not is_path(value)
         if is_secret:
             yield from (value, unquote(value), re.sub(r"\\(.)", r"\1", value))
         yield from _parts(key, value, depth + 1) if members else _items(value) if is_secret else ()
@@ -173,13 +173,13 @@ def _items(text: str) -> Iterator[str]:
     for item in map(str.strip, re.split(r"[,;|\n]", text)):
         if login := re.fullmatch(r"[\w.@-]+:(?!//|\d{1,5}$)(\S+)", item):
             yield login[1]
-        elif re.fullmatch(r"[^\s=:]{6,}=*", item) and not re.fullmatch(r"[A-Za-z]{,7}", item) and not _is_path(item):
+        elif re.fullmatch(r"[^\s=:]{6,}=*", item) and not re.fullmatch(r"[A-Za-z]{,7}", item) and not is_path(item):
             yield item
 
 
 def _random_tokens(text: str, spared: Collection[str]) -> set[str]:
-    rest = _KEY_OR_FLAG.sub(" ", _ADDRESS.sub(lambda match: match[0] if _has_key(match[0]) else " @", text))
-    chunks = [chunk for chunk in re.split(r"[\s\"';&,]", rest) if chunk not in spared and not _is_path(chunk)]
+    rest = _KEY_OR_FLAG.sub(" ", _ADDRESS.sub(lambda match: match[0] if has_key(match[0]) else " @", text))
+    chunks = [chunk for chunk in re.split(r"[\s\"';&,]", rest) if chunk not in spared and not is_path(chunk)]
     tokens = {token.strip("/") for chunk in chunks for pattern in _TOKENS for token in pattern.findall(chunk)}
     return {token for token in tokens if any(map(_RANDOM.fullmatch, _WORD.findall(token)))}
 
@@ -201,16 +201,23 @@ def _is_descriptive(name: str, value: str) -> bool:
     is_plain = all(
         re.fullmatch(r"([\w-]+=(?=\w+://))?(\w+://)?[\w.-]+(:\d{1,5})?/?", each) for each in value.split(",")
     )
-    return _is_path(value) or bool(_DESCRIPTIVE_NAME.search(name) and is_plain and not _has_key(value))
+    return is_path(value) or bool(_DESCRIPTIVE_NAME.search(name) and is_plain and not has_key(value))
 
 
-def _is_path(text: str) -> bool:
-    is_plain = re.fullmatch(r"[.~]{,2}(/[\w.-]+){2,}/?", text) and not _has_key(text)
+def is_path(text: str) -> bool:
+    """Whether a text names a file or a folder."""
+    is_plain = re.fullmatch(r"[.~]{,2}(/[\w.-]+){2,}/?", text) and not has_key(text)
     return bool(is_plain) or (text.startswith("/") and os.path.exists(text))
 
 
-def _has_key(text: str) -> bool:
+def has_key(text: str) -> bool:
+    """Whether a word of the text looks like a generated key."""
     return any(map(_LIKE_KEY.fullmatch, _WORD.findall(text)))
+
+
+def is_plain_word(text: str) -> bool:
+    """Whether a text is a small number, or a word that the log of any election may have."""
+    return _PLAIN_WORD.fullmatch(text) is not None
 
 
 def _is_known(value: str, words: Collection[str]) -> bool:

@@ -5,15 +5,16 @@ folder is searched first, so the TOML file needs no change, wherever its files c
 a run: otherwise a pack named `thing.files.zip` could replace the files of your own `thing.toml`.
 
 Uploads stay behind, and so does a file that contains a secret (`harness.masking`).  The copy finds them through a note
-of the original's folder: `thing.files/@uploads`.
+of the original's folder: `thing.files/@uploads`.  A pack has neither that note nor secret files (`harness.pack`).
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
@@ -31,12 +32,32 @@ BYTES_MAX = 1 << 20
 """Maximum size of one file.  Larger ones are programs."""
 JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
 _SECRET_NAME = re.compile(
-    r"^\.|^id_[a-z]+\d*$|\.(env|key|pem|p12|pfx|jks|keystore|keytab|tfvars|tfstate)$"
-    r"|secret|credential|passw(or)?d|token|api.?key|kubeconfig",
+    r"^\.|^id_[a-z]+\d*$|\.(env|key|pem|p12|pfx|ppk|jks|keystore|keytab|creds|tfvars|tfstate)$"
+    r"|secret|credential|passw(or)?d|token|api.?key|key.?file|kubeconfig",
     re.IGNORECASE,
 )
-_SOURCE_CODE = (".py", ".rb", ".sh", ".pl", ".php", ".lua", ".java", ".class", ".jar", *JAVASCRIPT)
-_PRIVATE_KEY = re.compile(r"^-----BEGIN [A-Z ]*PRIVATE KEY|\"private_key\" *:|client-key-data *:", re.MULTILINE)
+SECRET_FOLDERS = ("secrets", ".secrets", "credentials", ".ssh", ".aws", ".kube", ".gnupg", ".docker")
+"""Folders in which every file is a secret, whatever its name."""
+SOURCE_CODE = (".py", ".rb", ".sh", ".pl", ".php", ".lua", ".java", ".class", ".jar", *JAVASCRIPT)
+KEY_BLOCK = (
+    r"-----BEGIN [A-Z0-9 ]{0,30}PRIVATE KEY[A-Z ]{0,9}-----(?=[\s\S]{0,300}?[A-Za-z0-9+/]{20})"
+    r"[\s\S]{1,20000}?-----END [A-Z0-9 ]{1,50}-----"
+)
+"""A regular expression for a private key in PEM."""
+PUBLIC_KEY = re.compile(
+    r"-----BEGIN (CERTIFICATE(?: REQUEST)?|(?:RSA )?PUBLIC KEY|X509 CRL|DH PARAMETERS)-----[\w\s+/=]*-----END \1-----"
+    r"|^(?:ssh|ecdsa)-[\w-]+ AAAA.*",
+    re.MULTILINE,
+)
+_PRIVATE_KEY = re.compile(
+    rb"-----BEGIN [A-Z0-9 ]*(PRIVATE KEY|NKEY SEED)|\"private_key\" *:|client-key-data *:|PuTTY-User-Key-File"
+    rb"|AGE-SECRET-KEY-1|UFJJVkFURSBLRVkt|BSSVZBVEUgS0VZL|QUklWQVRFIEtFWS"  # "PRIVATE KEY-" in Base64, at each offset
+    rb"|\A\x30(\x82..|\x81.|[\x20-\x7f])\x02\x01[\x00\x01\x03][\x02\x04\x30]|\A\xfe\xed\xfe\xed",  # DER, PKCS 12, JKS
+    re.DOTALL,
+)
+_SEARCHED_FILES_MAX = 5000
+_NOT_SEARCHED = ("node_modules", "site-packages", ".git", ".venv", "__pycache__")
+"""Folders of other people's code, whose tests are full of keys."""
 
 
 def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dict[str, str | Path]:
@@ -84,14 +105,50 @@ def is_below(name: str) -> bool:
 
 
 def may_be_secret(path: Path) -> bool:
-    """A guess, from its name and from a private key in it.
+    """A guess, from its name and from a private key in it.  A certificate is no secret, whatever its name.
 
     >>> [may_be_secret(Path(name)) for name in (".env", "prod.env", "secrets", "token.txt", "tokens.py", "app.yaml")]
     [True, True, True, True, False, False]
     """
-    if path.suffix in _SOURCE_CODE:
-        return path.name.startswith(".")
-    return bool(_SECRET_NAME.search(path.name) or _PRIVATE_KEY.search(text_of(path)))
+    return (has_secret_name(path.name) and not is_public_key(path)) or has_private_key(path)
+
+
+def has_secret_name(name: str) -> bool:
+    """Whether the name of a file or a folder suggests a secret.  Source code may only be about secrets."""
+    if name.endswith(SOURCE_CODE):
+        return name.startswith(".")
+    return bool(_SECRET_NAME.search(name))
+
+
+def has_private_key(path: Path) -> bool:
+    """Whether a small file is or contains a private key.  Source code may only mention one, so it never counts."""
+    try:
+        return not path.name.endswith(SOURCE_CODE) and bool(_PRIVATE_KEY.search(files.read(path, BYTES_MAX)))
+    except (OSError, ValueError):
+        return False
+
+
+def is_public_key(path: Path) -> bool:
+    """Whether a file has certificates or public keys, and no secret beside them."""
+    rest, count = PUBLIC_KEY.subn("", text_of(path))
+    # OpenSSL describes each certificate in front of it, and bundles have comments.
+    return count > 0 and not re.sub(r"(?m)^(#|subject=|issuer=|Bag Attributes| +\w+: ).*", "", rest).strip()
+
+
+def secret_files(path: Path) -> Iterator[Path]:
+    """The files that may be secrets, of a file or below a folder.  Only the first few thousand are looked at."""
+    is_secret_folder = path.name in SECRET_FOLDERS or path.parent.name in SECRET_FOLDERS
+    for file in itertools.islice(_own_files(path), _SEARCHED_FILES_MAX):
+        if is_secret_folder or file.parent.name in SECRET_FOLDERS or may_be_secret(file):
+            yield file
+
+
+def _own_files(path: Path) -> Iterator[Path]:
+    if os.path.isfile(path):
+        yield path
+    for parent, folders, names in () if path.name in _NOT_SEARCHED else os.walk(path):
+        folders[:] = sorted(set(folders) - set(_NOT_SEARCHED))
+        yield from (Path(parent, name) for name in sorted(names))
 
 
 def text_of(path: Path) -> str:

@@ -1,0 +1,176 @@
+r"""Guesses which values in settings, commands and files are secrets.
+
+The receiver of a pack has to supply each value that is found here.  So these rules are stricter than those for a
+Compose file's variables (`compose.secrets`), and leave `key = "leader"` or `--initial-cluster-token c1` alone.
+
+A value is a secret if:
+
+1.  its name says so, as `password` and `api_key` do;
+2.  its name only hints at it, as `key` and `auth` do, and it looks random or like a login;
+3.  its form says so: a private key, the password in a URL, or a token with a well-known prefix.
+
+A path, a switch, or a reference such as `{password}` or `$PASSWORD` is never one.
+
+>>> [(found.name, found.value) for found in find("thingd --requirepass tiger --key leader pg://me:lion@db")]
+[('requirepass', 'tiger'), ('password', 'lion')]
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import unquote
+
+from onethrone.harness.systems.compose import secrets
+from onethrone.harness.systems.toml_system import sources
+
+_DEFAULTS = "admin changeme default example guest mysql password postgres redis replicator root secret test token user"
+WELL_KNOWN = frozenset(_DEFAULTS.split())
+"""Default passwords.  They protect nothing, and are ordinary words in logs."""
+
+_SECRET_NAME = re.compile(
+    r"passw(or)?d|passphrase|secret"
+    r"|((?<!by)(?<!com)pass|pwd|(?<![a-z])(pw|psk|pin)|token|credentials?|creds|cookie|masterauth"
+    r"|(api|access|private|encrypt(ion)?|gossip|licen[cs]e|master|signing|auth|shared|unseal|account)[_.-]?key)"
+    r"([_.-]?\d+)?$",
+    re.IGNORECASE,
+)
+_HARMLESS_NAME = re.compile(
+    r"(cluster|fenc(e|ing)|initial|next|last|page|lease|lock)[_.-]?token$|^(old)?pwd$"
+    r"|[_.-](file|path|dir|name|type|mode|method|encryption|policy|length|timeout|ttl|env|command|s|ms)$|file$",
+    re.IGNORECASE,
+)
+_HINTING_NAME = re.compile(r"key|auth|token|cred|salt|priv|encrypt|jwt|bearer|webhook|licen[cs]e", re.IGNORECASE)
+_SWITCH = re.compile(r"true|false|yes|no|on|off|none|null|required|optional|simple|jwt|[01]?|\*+", re.IGNORECASE)
+_REFERENCE = re.compile(r"\{[a-z][a-z0-9_]*\}|\$+\{.*\}|\$+\(.*\)|\$+[A-Z_][A-Z0-9_]*|<left-out .*>")
+_FILE_NAME = re.compile(r"[\w./{}-]+\.(key|pem|crt|txt|csv|json|ya?ml|conf|env|creds|jks|p12)")
+_LOGIN = re.compile(r"[\w.-]+:(?!//|\d{1,5}$)\S{4,}")
+
+_NAME = r"(?P<name>[A-Za-z_][\w.-]{0,60}+)"
+_QUOTED = r"""(?P<quote>["'])(?P<value>(?:\\.|(?!(?P=quote))[^\\\n]){1,999})(?P=quote)"""
+_BARE = r"""(?P<value>[^\s"'`;&,$({\[<\\%|>=#-][^\s"'`;&,)}]{0,999}+)"""
+_TO_END_OF_WORD = r"""(?P<value>[^\s"'`$({\[<\\%|>=#:-]\S{0,999}?)(?=[,;]?(?:\s|$))"""
+_LINE = r"^[ \t]*+(?:- |export |--?)?"
+_QUOTED_PAIR = re.compile(rf"""(?<![\w.-])-{{0,2}}{_NAME}["']?[ \t]*+(?:=>?|:)[ \t]*+{_QUOTED}""")
+_PAIRS = (
+    _QUOTED_PAIR,
+    re.compile(rf"(?:{_LINE}|(?<!\S)--?){_NAME}[ \t]++{_QUOTED}", re.MULTILINE),
+    re.compile(rf"{_LINE}{_NAME}(?:[ \t]*+[=:][ \t]*+|[ \t]++(?=\S+[ \t]*$)){_TO_END_OF_WORD}", re.MULTILINE),
+    re.compile(rf"(?<![\w.-])-{{0,2}}{_NAME}=(?={_BARE})"),
+    re.compile(rf"(?<!\S)--?{_NAME}[ \t]++{_BARE}"),
+    re.compile(rf"[{{,][ \t]*+{_NAME}:[ \t]*+{_BARE}"),
+)
+"""The ways in which command lines, INI, YAML and JSON give a name its value."""
+_FORMS = (
+    ("private_key", re.compile(rf"(?P<value>{sources.KEY_BLOCK})")),
+    ("password", re.compile(r"""://[\w.%+-]{0,99}:(?P<value>[^\s"'/]{1,999})@""")),
+    ("password", re.compile(r"""(?<![\w.-])[\w.-]{1,99}:(?P<value>[^\s"'/]{1,999})@tcp\(""")),
+    ("password", re.compile(r"""(?<!\S)(?:-u|--user)[ =]["']?(?P<user>[\w.@-]+):(?!(?P=user)\b)(?P<value>[^\s"']+)""")),
+    ("password", re.compile(r"""-cli [^\n|;&]{0,200}?(?<= )-a ["']?(?P<value>[^\s"']+)""")),
+    ("token", re.compile(r"(?:https?|nats)://(?P<value>[\w.~-]{16,999})@")),
+    ("token", re.compile(r"Authorization: *(?:Bearer|Basic) +(?P<value>[\w+/=.~-]{8,})", re.IGNORECASE)),
+    (
+        "token",
+        re.compile(r"\b(?P<value>(?:gh[pousr]_|glpat-|xox[bpa]-|hv[sb]\.|[sr]k_live_)[\w-]{16,}|AKIA[A-Z0-9]{16})"),
+    ),
+    ("token", re.compile(r"\b(?P<value>eyJ[\w-]{8,999}+\.[\w-]{8,}+\.[\w-]{8,})")),
+)
+"""Secrets that their form gives away, each with the name that it gets."""
+
+
+class Found(NamedTuple):
+    """A secret in a text.  `start` is its offset there."""
+
+    name: str
+    value: str
+    start: int
+
+
+def is_secret(name: str, value: str) -> bool:
+    """Whether all of a value with this name is a secret (rules 1 and 2).
+
+    >>> [is_secret(*pair) for pair in [("db_pass", "x"), ("key", "leader"), ("key", "Xk29fLq0aZ"), ("token_ttl", "5s")]]
+    [True, False, True, False]
+    """
+    if _HARMLESS_NAME.search(name) or _is_never_secret(value):
+        return False
+    if _SECRET_NAME.search(name):
+        return True
+    is_random = secrets.has_key(value) and not re.search(r"\s|://", value)
+    is_login = name.lower().endswith("auth") and _LOGIN.fullmatch(value)
+    return bool(_HINTING_NAME.search(name) and (is_random or is_login))
+
+
+def is_secret_number(name: str, value: int) -> bool:
+    """Whether a numeric setting is a secret.  Most are counts, even if they are called `token`."""
+    return value > 1 and bool(re.search(r"(^|_)(pass(word|code)?|pin|secret)$", name))
+
+
+def _is_never_secret(value: str) -> bool:
+    value = value.strip()
+    return any(pattern.fullmatch(value) for pattern in (_SWITCH, _REFERENCE, _FILE_NAME)) or secrets.is_path(value)
+
+
+def find(text: str, *, is_code: bool = False) -> list[Found]:
+    """The secrets in a command or a file, in order and without overlaps.
+
+    In source code, only a quoted value can be one: `password = read()` has none.
+    """
+    found = [
+        Found(name, match["value"], match.start("value"))
+        for name, pattern in _FORMS
+        for match in pattern.finditer(text)
+        if not (_is_never_secret(match["value"]) or _has_reference(match["value"]) or match["value"].isspace())
+    ]
+    for pattern in [_QUOTED_PAIR] if is_code else _PAIRS:
+        literals = (match for match in pattern.finditer(text) if _is_literal(match, is_code))
+        pairs = (Found(match["name"], match["value"], match.start("value")) for match in literals)
+        found += [pair for pair in pairs if is_secret(pair.name, pair.value)]
+    result: list[Found] = []
+    for one in sorted(found, key=lambda one: (one.start, -len(one.value))):
+        if not result or one.start >= result[-1].start + len(result[-1].value):
+            result.append(one)
+    return result
+
+
+def _has_reference(value: str) -> bool:
+    return bool(re.search(r"\{[\w.]*\}|\$[{(]|^\$\w+$|^%\w$|<left-out ", value))
+
+
+def _is_literal(match: re.Match[str], is_code: bool) -> bool:
+    """Whether the value of a pair is written out, and not computed or part of a message."""
+    value, is_quoted = match["value"], "quote" in match.re.groupindex
+    if _has_reference(value) or (is_code and re.search(r"\s|^\W*$", value)):
+        return False
+    if not is_quoted and re.match(r"[\w.]+[(\[]", value):
+        return False
+    # Candidates keep their fencing token in a variable of this name.
+    return match["name"].lower() != "token" or (len(value) >= 8 and not value.isdigit())
+
+
+def in_secret_file(path: Path) -> Iterator[tuple[str, str]]:
+    """The names and values of the secrets in a file that looks like one, since a server may have logged them."""
+    text = sources.PUBLIC_KEY.sub("", sources.text_of(path))
+    own_name = Path(unquote(path.name)).name  # that of a run's copy is a percent-encoded path
+    yield from ((own_name, line) for line in key_lines(text))
+    yield from ((found.name, found.value) for found in find(text) if found.name != "private_key")
+    lines = [line.strip() for line in text.splitlines() if line.strip() and not line.lstrip().startswith("#")]
+    is_one_value = len(lines) == 1 and (not own_name.startswith(".") or _SECRET_NAME.search(own_name))
+    for line in lines:
+        if pair := re.fullmatch(r"""(?:export )?([\w.-]{1,60}) *= *(["']?)([^=].*?)\2""", line):
+            name, _, value = pair.groups()
+            is_random = secrets.has_key(value) and not secrets.is_harmless(name, value, ())
+            if is_secret(name, value) or (is_random and not re.search(r"\s|://", value)):
+                yield name, value
+        elif path.name.endswith("pgpass"):
+            yield "password", line.rpartition(":")[2]
+        elif is_one_value or (" " not in line and secrets.has_key(line)):
+            yield own_name, line
+
+
+def key_lines(text: str) -> Iterator[str]:
+    """The lines of Base64 of each private key in a text, which may be a log with a prefix on each line."""
+    for block in re.findall(sources.KEY_BLOCK, text):
+        yield from re.findall(r"(?m)([A-Za-z0-9+/=]{16,})[\"' \r]*$", block.replace("\\n", "\n"))

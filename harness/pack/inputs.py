@@ -1,0 +1,415 @@
+"""Puts markers (`harness.plan.left_out`) into a run's inputs, in place of its secrets and of the files that stay here.
+
+It takes three steps, because a secret that is found in one file may also stand in another one:
+
+1.  `mark_files`: each upload, custom check, and file that looks like a secret becomes a marker.
+2.  `mark_named_secrets`: so does each value that `detection` finds, however short it is.
+3.  `mark_repeated_secrets`: so does every other occurrence of those values, unless they are ordinary words.
+
+A secret in an input never becomes asterisks, since a rerun would then use those as its password.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import json
+import os
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Any
+from urllib.parse import unquote
+
+import tomli_w
+
+from onethrone.harness import UsageError, masking
+from onethrone.harness.common import files, toml
+from onethrone.harness.pack import detection
+from onethrone.harness.plan import left_out, originals, supplies
+from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
+from onethrone.harness.results import shrink_file
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.compose import copies
+from onethrone.harness.systems.lease.file import store_file
+from onethrone.harness.systems.toml_system import placeholders, programs, sources
+
+PLAN = "plan.toml"
+_PATTERN_TABLES = ("patterns", "imports", "events", "claims", "refusals")
+"""The tables of a system file that describe logs, where `token=` is followed by a regular expression."""
+_TEST_OPTION = re.compile(r"^(SETTINGS = |    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
+"""The lines of a generated test (`experiments.pytest_file`) that may have a secret or a path."""
+
+
+@dataclass
+class _Input:
+    """One file.  `data` is its document if it is a plan, a system file or a Compose file, and otherwise its text."""
+
+    path: Path
+    kind: str
+    data: Any
+
+    def __post_init__(self) -> None:
+        self.original = json.dumps(self.data, default=str)
+
+    def content(self, must_rewrite: bool) -> bytes:
+        if not must_rewrite and json.dumps(self.data, default=str) == self.original:
+            return files.read(self.path)
+        if self.kind == "compose":
+            return f"{json.dumps(self.data, indent=1, ensure_ascii=False)}\n".encode()
+        return (tomli_w.dumps(self.data, multiline_strings=True) if isinstance(self.data, dict) else self.data).encode()
+
+
+class Inputs:
+    """The inputs among the files of a pack.
+
+    Args:
+        paths: The files to pack, by their names in the archive.
+        uploaded: The paths from which the run's history says that programs came.
+
+    Attributes:
+        secrets: Each secret value, with the item that stands for it.
+        origins: Where the sender has each file that is left out.
+        dropped: The names of files that must not be packed.
+    """
+
+    def __init__(self, paths: Mapping[str, Path], uploaded: Collection[str]) -> None:
+        self.secrets: dict[str, Item] = {}
+        self.origins: dict[Item, Path] = {}
+        self.dropped: set[str] = set()
+        self._names = {path: name for name, path in paths.items()}
+        self._uploaded = uploaded
+        self._inputs: dict[str, _Input] = {}
+        self._local_paths: dict[str, Item] = {}
+        """The texts that stand for a left-out file in settings and in Compose files."""
+        self._projects: list[Path] = []
+        """The folders from which the user named files."""
+        self._systems: list[Path] = []
+        self._settings: dict[str, Any] = {}
+        if PLAN in paths:
+            with contextlib.suppress(UsageError):  # a damaged plan cannot be run, so it is masked like a log
+                self._read(paths)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._inputs
+
+    def _read(self, paths: Mapping[str, Path]) -> None:
+        plan = toml.read(paths[PLAN])
+        self._inputs[PLAN] = _Input(paths[PLAN], "plan", plan)
+        self._settings = placeholders.defaults(_settings_of(plan), [])
+        for system in left_out.systems_of(plan):
+            names = (str(system), f"{shrink_file.TEST}/{system.name}")
+            self._systems += [paths[name] for name in names if name in paths]
+        for system in self._systems:
+            self._projects += filter(None, [originals.noted_folder(system), sources.origin(system)])
+            for path in filter(self._names.__contains__, left_out.files_of(system)):
+                self._read_copy(path, system)
+        for name, path in paths.items():
+            if re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.toml", name) and name not in self._inputs:
+                self._inputs[name] = _Input(path, "plan", toml.read(path))
+            elif re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.py", name):
+                self._inputs[name] = _Input(path, "test", sources.text_of(path))
+
+    def _read_copy(self, path: Path, system: Path) -> None:
+        name = self._names[path]
+        if path.name in (sources.ORIGIN, sources.ORIGINAL):
+            self.dropped.add(name)  # these notes point at the sender's disk, and have the digests of secret files
+        elif supplies.is_system_file(path, system):
+            self._inputs[name] = _Input(path, "system", toml.read(path, noun="system file"))
+        elif copies.is_copy(path):
+            self._inputs[name] = _Input(path, "compose", json.loads(files.read(path)))
+            self._projects.append(Path(self._inputs[name].data[copies.KEY]["origin"]).parent)
+        else:
+            self._inputs[name] = _Input(path, "file", sources.text_of(path))
+
+    def _of_kind(self, *kinds: str) -> list[_Input]:
+        return [one for name, one in self._inputs.items() if one.kind in kinds and name not in self.dropped]
+
+    # ---- step 1 ------------------------------------------------------------------------------------------------------
+
+    def mark_files(self) -> None:
+        """Replace each path of a file that the pack will not have."""
+        for system in self._of_kind("system"):
+            self._mark_files_of(system)
+        for compose in self._of_kind("compose"):
+            for path in copies.mounts_left_behind(compose.path):
+                if not MARKER.search(path):
+                    self._local_paths[path] = self._file_item(Path(path.replace("$$", "$")))
+        named = self._texts_that_may_be_paths()
+        self._local_paths |= {path: self._file_item(Path(path)) for path in self._uploaded if path in named}
+        for one in self._of_kind("compose"):
+            one.data = left_out.map_texts(one.data, self._marked_path)
+        for one in self._of_kind("plan", "system", "test"):
+            _change_settings(one, lambda settings: left_out.map_texts(settings, self._marked_path))
+            _change_references(one, self._marked_reference)
+        for one in self._of_kind("file"):
+            if sources.has_private_key(one.path):
+                self._mark_whole_file(one)
+
+    def _texts_that_may_be_paths(self) -> list[str]:
+        texts: list[str] = []
+        left_out.map_texts([one.data for one in self._of_kind("plan", "compose")], texts.append)
+        return texts
+
+    def _marked_path(self, text: str) -> str:
+        return self._local_paths[text].marker if text in self._local_paths else text
+
+    def _marked_reference(self, reference: str) -> str:
+        file, _, name = reference.rpartition(":")
+        return f"{self._file_item(Path(file)).marker}:{name}" if file.endswith(".py") else reference
+
+    def _mark_files_of(self, system: _Input) -> None:
+        document, path, settings = system.data, system.path, self._settings_for(system.path)
+        filled = placeholders.with_settings(document, settings)
+        for name, source in _entries(filled, "files", "from"):
+            copy, item = sources.copy_path(path, source), None
+            if copy not in self._names:
+                item = self._file_item(sources.origin(path) / source, source)
+            elif _is_secret_copy(source, copy):
+                self.dropped.add(self._names[copy])
+                item = self._file_item(sources.origin(path) / source, source, copy)
+            if item:
+                document["files"][name] = {"from": item.marker}
+        # With `{version}` still in its path, `bisect` finds the other releases on the receiver's machine.
+        unversioned = placeholders.with_settings(document, {**settings, "version": "{version}"})
+        for key in ("upload", "image"):
+            templates = dict(_entries(unversioned, "programs", key))
+            for name, chosen in _entries(filled, "programs", key):
+                source = templates.get(name, chosen)
+                if key == "image" and not programs.is_archive(source):
+                    continue
+                item = self._file_item(sources.origin(path) / os.path.expanduser(source), source)
+                is_setting = re.fullmatch(r"\{\w+\}", str(document["programs"][name].get(key)))
+                if is_setting and path in self._systems:
+                    self._local_paths[chosen] = item
+                else:
+                    document["programs"][name] = unversioned["programs"].get(name, {}) | {key: item.marker}
+
+    def _settings_for(self, path: Path) -> dict[str, Any]:
+        """The plan's settings, or for a store those with which the system file names it."""
+        for system in self._of_kind("system") if path not in self._systems else ():
+            with contextlib.suppress(UsageError):
+                store = store_file(system.data, system.path, self._settings)
+                if store and Path(store.name) == path:
+                    version = {"version": store.version} if store.version else {}
+                    return notation.settings_table(store.settings) | version
+        return self._settings
+
+    def _mark_whole_file(self, one: _Input) -> None:
+        source = unquote(one.path.name)
+        source = source.partition("-")[2] if source.startswith(copies.MOUNT_PREFIX) else source
+        project = self._projects[0] if self._projects else Path("/")
+        one.data = self._file_item(project / source, source, one.path).marker
+
+    def _file_item(self, path: Path, written: str = "", copy: Path | None = None) -> Item:
+        """The item for a file of the sender's, with a name that no other file has."""
+        path = Path(os.path.normpath(path))
+        for item, origin in self.origins.items():
+            if origin == path:
+                return item
+        relative = [str(path.relative_to(folder)) for folder in self._projects if folder in path.parents]
+        is_usable = sources.is_below(written) and not written.startswith("~")
+        names = [str(PurePosixPath(written))] if is_usable else relative
+        names += [path.name or "files", *(f"{number}/{path.name}" for number in range(2, len(self.origins) + 3))]
+        items = (Item(FILE, re.sub(r'[<>"\\\x00-\x1f\ud800-\udfff]', "_", name)[-300:]) for name in names)
+        item = next(item for item in items if item not in self.origins)
+        self.origins[item] = path
+        for file in [copy] if copy else sources.secret_files(path):
+            for name, value in detection.in_secret_file(file):
+                self._secret_item(name, value)
+        return item
+
+    # ---- step 2 ------------------------------------------------------------------------------------------------------
+
+    def mark_named_secrets(self) -> None:
+        """Replace each value that is a secret by its name or its form."""
+        for one in self._of_kind("plan", "test", "system"):
+            if one.kind != "system" or one.path in self._systems:
+                _change_settings(one, self._marked_settings)
+        for one in self._of_kind("plan", "system"):
+            one.data = {key: own if key in _PATTERN_TABLES else self._marked(key, own) for key, own in one.data.items()}
+        for one in self._of_kind("compose"):
+            for table in one.data.keys() & {"services", "configs"}:
+                one.data[table] = self._marked(table, one.data[table], is_compose=True)
+        for one in self._of_kind("file"):
+            is_code = Path(unquote(one.path.name)).suffix in sources.SOURCE_CODE and not one.path.name.endswith(".sh")
+            one.data = self._marked_text(one.data, detection.WELL_KNOWN, is_code=is_code)
+
+    def _marked_settings(self, settings: dict[str, Any]) -> dict[str, Any]:
+        """A setting's secret has the setting's own name, so that `--set` works as it did for the sender."""
+        marked = {}
+        for name, value in settings.items():
+            is_number = type(value) is int and detection.is_secret_number(name, value)
+            if is_number or (isinstance(value, str) and detection.is_secret(name, value)):
+                item = Item(NUMBER if is_number else SECRET, _identifier(name))
+                self.secrets[str(value)] = item
+                marked[name] = item.marker
+        return {name: marked.get(name) or self._marked(name, value) for name, value in settings.items()}
+
+    def _marked(self, name: str, value: Any, *, is_compose: bool = False, depth: int = 0) -> Any:
+        if isinstance(value, dict) and depth < left_out.DEPTH_MAX:
+            return {
+                key: own if key in ("from", "when") else self._marked(key, own, is_compose=is_compose, depth=depth + 1)
+                for key, own in value.items()
+            }
+        if isinstance(value, list) and depth < left_out.DEPTH_MAX:
+            # In a command such as ["--password", "tiger"], a word is named by the flag before it.
+            flags = [word if re.fullmatch(r"--?[\w.-]+", str(word)) else "" for word in ["", *value]]
+            return [
+                self._marked(str(flag).lstrip("-"), own, is_compose=is_compose, depth=depth + 1)
+                for flag, own in zip(flags, value, strict=False)
+            ]
+        if not isinstance(value, str):
+            return value
+        harmless = detection.WELL_KNOWN if is_compose else ()
+        is_whole = detection.is_secret(name, value) and not value.startswith("--") and "\n" not in value.strip()
+        if is_whole and value not in harmless and not re.search(r"\{\w+\}|<left-out ", value):
+            return self._secret_item(name, value.replace("$$", "$") if is_compose else value).marker
+        return self._marked_text(value, harmless, is_compose=is_compose)
+
+    def _marked_text(
+        self, text: str, harmless: Collection[str], *, is_code: bool = False, is_compose: bool = False
+    ) -> str:
+        parts, end = [], 0
+        for found in detection.find(text, is_code=is_code):
+            if found.value not in harmless:
+                value = found.value.replace("$$", "$") if is_compose else found.value
+                parts += [text[end : found.start], self._secret_item(found.name, value).marker]
+                end = found.start + len(found.value)
+        return "".join([*parts, text[end:]])
+
+    def _secret_item(self, name: str, value: str) -> Item:
+        if value not in self.secrets:
+            self.secrets[value] = self._free_item(_identifier(name))
+        return self.secrets[value]
+
+    def _free_item(self, name: str) -> Item:
+        taken = {*self._settings, *(item.name for item in self.secrets.values())}
+        names = [name, *(f"{name}_{number}" for number in range(2, len(taken) + 3))]
+        return Item(SECRET, next(name for name in names if name not in taken))
+
+    # ---- step 3 ------------------------------------------------------------------------------------------------------
+
+    def mark_repeated_secrets(self, distinctive: Collection[str]) -> None:
+        """Replace these secrets wherever else they stand.  A text that has one in another encoding goes as a whole."""
+        mask = masking.Mask(distinctive)
+        exact = sorted((value for value in distinctive if value in self.secrets), key=len, reverse=True)
+        pattern = re.compile("|".join([MARKER.pattern, *map(_as_pattern, exact)]))
+
+        def marked(text: str) -> str:
+            return pattern.sub(lambda match: match[0] if match[1] else self.secrets[match[0]].marker, text)
+
+        def still_has_secret(text: str) -> bool:
+            return mask.is_in(MARKER.sub(" ", text).encode(errors="surrogatepass"))
+
+        def marked_value(text: str) -> str:
+            return self._secret_item("value", text).marker if still_has_secret(marked(text)) else marked(text)
+
+        for one in self._of_kind("plan", "system", "compose"):
+            one.data = left_out.map_texts(one.data, marked_value)
+        for one in self._of_kind("file"):
+            if sources.is_public_key(one.path):
+                continue
+            one.data = marked(one.data)
+            if still_has_secret(one.data) if one.data else mask.is_in(files.read(one.path)):
+                self._mark_whole_file(one)
+        for one in self._of_kind("test"):
+            _change_settings(one, lambda settings: left_out.map_texts(settings, marked_value))
+            options = [match[2] for match in _TEST_OPTION.finditer(one.data)]
+            if self.secrets and any(_literal(option) is None for option in options):
+                self.dropped.add(self._names[one.path])  # an older version wrote it, in a form that we cannot change
+            one.data = "\n".join(line if MARKER.search(line) else mask.text(line) for line in one.data.split("\n"))
+
+    # ---- the result --------------------------------------------------------------------------------------------------
+
+    def contents(self) -> Iterator[tuple[str, bytes]]:
+        """Each input as it is packed, by its name.  A TOML file that has a secret in a comment loses its comments."""
+        mask = masking.Mask(self.secrets)
+        for name, one in self._inputs.items():
+            if name not in self.dropped:
+                comments = re.findall(r"(?m)(?:^|\s)# *(.*)", sources.text_of(one.path))
+                has_secret = any(detection.find(text) or mask.is_in(text.encode()) for text in comments)
+                yield name, one.content(must_rewrite=one.kind in ("plan", "system") and has_secret)
+
+    def text(self) -> str:
+        """All strings of the inputs, without the markers."""
+        texts: list[str] = []
+        left_out.map_texts([one.data for one in self._of_kind("plan", "system", "compose", "file")], texts.append)
+        return MARKER.sub(" ", "\n".join(texts))
+
+    def items(self) -> list[Item]:
+        """What the receiver has to supply."""
+        return left_out.items_in([one.data for one in self._of_kind("plan", "system", "compose", "file", "test")])
+
+
+def _settings_of(plan: dict[str, Any]) -> dict[str, Any]:
+    system = plan.get("system")
+    tables = system.values() if isinstance(system, dict) else ()
+    return next((table for table in tables if isinstance(table, dict)), {})
+
+
+def _entries(document: dict[str, Any], table: str, key: str) -> Iterator[tuple[str, str]]:
+    """The paths that the entries of `[files]` or `[programs]` have under this key, unless they are markers already."""
+    entries = document.get(table)
+    for name, entry in entries.items() if isinstance(entries, dict) else ():
+        path = entry.get(key) if isinstance(entry, dict) else None
+        if isinstance(path, str) and "\0" not in path and not MARKER.search(path):
+            yield name, path
+
+
+def _is_secret_copy(source: str, copy: Path) -> bool:
+    """A copy's own name is percent-encoded, so the name that counts is the one in the system file."""
+    path = PurePosixPath(source)
+    is_in_secret_folder = path.parent.name in sources.SECRET_FOLDERS and path.suffix not in sources.SOURCE_CODE
+    if not copy.stat().st_size or sources.is_public_key(copy):
+        return False
+    return is_in_secret_folder or sources.has_secret_name(path.name) or sources.has_private_key(copy)
+
+
+def _identifier(name: str) -> str:
+    return re.sub(r"[^a-z0-9]+", "_", name.lower()).strip("_")[:60] or "secret"
+
+
+def _as_pattern(secret: str) -> str:
+    """A short secret counts only as a whole word, as in `harness.masking`."""
+    if len(secret) > masking.WORD_CHARS_MAX:
+        return re.escape(secret)
+    return rf"(?<![A-Za-z0-9]){re.escape(secret)}(?![A-Za-z0-9])"
+
+
+def _change_settings(one: _Input, change: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+    if one.kind == "test":
+        _change_test(one, ("SETTINGS",), lambda value: change(value) if isinstance(value, dict) else value)
+        return
+    settings = _settings_of(one.data) if one.kind == "plan" else one.data.get("settings")
+    if isinstance(settings, dict):
+        settings.update(change(settings))
+
+
+def _change_references(one: _Input, change: Callable[[str], str]) -> None:
+    """Change the references to custom promises and to a custom workload."""
+    if one.kind == "test":
+        _change_test(one, ("promises", "workload"), lambda value: left_out.map_texts(value, change))
+    elif one.kind == "plan":
+        for table, key in ((one.data, "promises"), (one.data.get("workload"), "client")):
+            if isinstance(table, dict) and key in table:
+                table[key] = left_out.map_texts(table[key], change)
+
+
+def _change_test(test: _Input, names: tuple[str, ...], change: Callable[[Any], Any]) -> None:
+    def changed_line(match: re.Match[str]) -> str:
+        value = _literal(match[2])
+        if value is None or match[1].strip(" =") not in names or (changed := change(value)) == value:
+            return match[0]
+        return f"{match[1]}{changed!r}{match[3]}"
+
+    test.data = _TEST_OPTION.sub(changed_line, test.data)
+
+
+def _literal(text: str) -> Any:
+    """The value of a Python literal; None for any other expression.  Nothing is executed."""
+    try:
+        return ast.literal_eval(text)
+    except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):
+        return None

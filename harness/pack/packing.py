@@ -1,0 +1,181 @@
+"""Makes the pack of a run, without its secrets, and says what was left out.
+
+A run without secrets is packed as it is, apart from the markers for its uploads.  Otherwise all of it is masked in a
+temporary copy.  The report holds compressed and shortened text, so it is not masked but built again from that copy.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from onethrone.checker.history import FILE_NAMES, HistoryError
+from onethrone.checker.schema import InvalidValue
+from onethrone.checker.verdict import Verdict
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.common.progress import working
+from onethrone.harness.pack import detection, evidence
+from onethrone.harness.pack.evidence import EvidenceMask
+from onethrone.harness.pack.inputs import Inputs
+from onethrone.harness.plan import supplies
+from onethrone.harness.plan.left_out import Item
+from onethrone.harness.report.outputs.page import report_run
+from onethrone.harness.results import packed_run, run_op
+from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.compose import secrets as compose_secrets
+from onethrone.harness.systems.toml_system import sources
+
+HISTORY, REPORT = "history.jsonl", "report.html"
+
+
+@dataclass
+class Pack:
+    """An archive, and what its sender needs to know about it.
+
+    Attributes:
+        needed: What the receiver has to supply.
+        origins: Where the sender has each of those that is a file.
+        omitted: The names of other files of the run that may hold secrets.  No rerun needs them.
+        masked: The names of all secrets that were found.
+        common: Those of them whose values are too common to be masked everywhere.
+    """
+
+    path: Path = Path()
+    needed: list[Item] = field(default_factory=list)
+    origins: Mapping[Item, Path] = field(default_factory=dict)
+    omitted: list[str] = field(default_factory=list)
+    masked: list[str] = field(default_factory=list)
+    common: list[str] = field(default_factory=list)
+
+
+def pack(run: Path, out: Path | None = None) -> Pack:
+    """Pack a run's folder into `out`, or else under `packed_run.name_of` it.  Raises UsageError."""
+    folder, result = packed_run.run_folder(run), Pack()
+    with files.temporary_folder() as scratch:
+        # The commands in a new report name this folder, so it is called what the receiver's will be.
+        copy = scratch / packed_run.folder_of(out or Path(packed_run.name_of(folder))).name
+        try:
+            paths = _without_secrets(folder, copy, result)
+        except OSError as error:
+            raise UsageError(f"it cannot be packed: {error.strerror}", where=str(error.filename or run)) from None
+        result.path = packed_run.pack(folder, out, paths)
+    return result
+
+
+def _without_secrets(folder: Path, copy: Path, result: Pack) -> dict[str, Path]:
+    """The files to pack, by their names.  Those that differ from the run's are written below `copy`."""
+    paths = {name: path for name, path in packed_run.files_of(folder).items() if supplies.FOLDER_PREFIX not in name}
+    inputs = Inputs(paths, _uploaded(folder))
+    inputs.mark_files()
+    inputs.mark_named_secrets()
+    recorded = {name: path for name, path in paths.items() if name not in inputs and name not in inputs.dropped}
+    result.omitted = [name for name, path in recorded.items() if _is_stray_secret(path)]
+    recorded = {name: path for name, path in recorded.items() if name not in result.omitted}
+
+    names = _secrets_in(folder, recorded) | {value: item.name for value, item in inputs.secrets.items()}
+    names = {part: name for value, name in names.items() for part in _parts_of(value)} | names
+    common = evidence.common_among(names, folder, [*paths, *map(str, inputs.origins.values())], inputs.text())
+    inputs.mark_repeated_secrets(names.keys() - common)
+    result.needed, result.origins = inputs.items(), inputs.origins
+    result.masked = sorted(set(names.values()))
+    result.common = sorted({item.name for value, item in inputs.secrets.items() if value in common})
+
+    for name, content in inputs.contents():
+        _new_file(copy, name).write_bytes(content)
+    if names:
+        with working("masking secrets"):
+            result.omitted += _copy_masked(folder, recorded, copy, EvidenceMask(names, common))
+    written = {str(path.relative_to(copy)): path for path in copy.rglob("*") if path.is_file()}
+    return written if names else recorded | written
+
+
+def _uploaded(folder: Path) -> list[str]:
+    """The paths on this machine from which the history says that programs came."""
+    programs = run_op.fields_of(folder).get("programs")
+    origins = [one.get("origin") for one in programs if isinstance(one, dict)] if isinstance(programs, list) else []
+    return [origin for origin in origins if isinstance(origin, str) and os.path.isabs(origin)]
+
+
+def _is_log(path: Path) -> bool:
+    return ".log" in path.suffixes or path.suffix in (".out", ".err", ".jsonl", ".html")
+
+
+def _is_stray_secret(path: Path) -> bool:
+    """Whether a file that is neither an input nor a log looks like a secret, as one from a data directory may."""
+    is_ours = _is_log(path) or path.name in ("results.json", "schedule.json")
+    return not is_ours and path.stat().st_size > 0 and sources.may_be_secret(path)
+
+
+def _secrets_in(folder: Path, recorded: Mapping[str, Path]) -> dict[str, str]:
+    """The names of secrets that no input has, by value: keys in logs, and the settings of attached servers."""
+    names = {
+        line: "private_key"
+        for path in recorded.values()
+        if _is_log(path) and path.suffix not in (".jsonl", ".html")
+        for line in evidence.logged_keys(path)
+    }
+    settings = run_op.fields_of(folder).get("settings")
+    for name, value in settings.items() if isinstance(settings, dict) else ():
+        if isinstance(value, str) and value not in registry.names():  # our own stores use such a word as their token
+            whole = {value: name} if detection.is_secret(name, value) else {}
+            names |= whole or {found.value: found.name for found in detection.find(value)}
+    return names
+
+
+def _parts_of(value: str) -> list[str]:
+    """What a server may log of a secret after it has parsed it, such as the password of a login."""
+    if "PRIVATE KEY" in value:
+        return list(detection.key_lines(value))
+    return list(compose_secrets.to_mask({"secret": value}, {}).get("secret", ()))
+
+
+def _new_file(copy: Path, name: str) -> Path:
+    (copy / name).parent.mkdir(parents=True, exist_ok=True)
+    return copy / name
+
+
+def _copy_masked(folder: Path, recorded: Mapping[str, Path], copy: Path, mask: EvidenceMask) -> list[str]:
+    """Copy what the run recorded, without the secrets.  Returns the names of the files that cannot be searched."""
+    verdict, omitted = _verdict(folder), []
+    for name, path in recorded.items():
+        if name == REPORT:
+            continue
+        if name in FILE_NAMES and name.endswith(".gz") and verdict and HISTORY not in recorded:
+            with gzip.open(path) as lines, _new_file(copy, HISTORY).open("wb") as target:
+                mask.copy_json(lines, target)
+        elif evidence.is_opaque(path):
+            omitted.append(name)
+        elif path.suffix in (".json", ".jsonl"):
+            with files.open_file(path, buffering=-1) as source, _new_file(copy, name).open("wb") as target:
+                mask.copy_json(source if path.suffix == ".jsonl" else [source.read()], target)
+        else:
+            mask.copy_log(path, _new_file(copy, name))
+    masked_verdict = _verdict(copy)
+    if _outcome(masked_verdict) != _outcome(verdict):
+        raise UsageError(
+            "masking this run's secrets would change its verdict, because one of them is also data in its history",
+            where=str(folder),
+            remedy="Repeat the run with a long random value for each secret, and pack the new run.",
+        )
+    if masked_verdict and REPORT in recorded:
+        with contextlib.chdir(copy.parent):
+            report_run(Path(copy.name), masked_verdict)
+    return omitted
+
+
+def _verdict(folder: Path) -> Verdict | None:
+    """None for a damaged history, which can still be packed."""
+    try:
+        return recheck(folder)
+    except (HistoryError, InvalidValue):
+        return None
+
+
+def _outcome(verdict: Verdict | None) -> object:
+    return verdict and (verdict.valid, [(result.name, result.valid) for result in verdict.results])

@@ -1,0 +1,93 @@
+"""The markers that stand in a pack for the files and secrets that `onethrone pack` left out.
+
+The model.  A run's *inputs* are what is needed to repeat it: the plan, the copy of the system file with its files, and
+the generated test.  In a pack, an input has a marker wherever something is missing:
+
+    settings.password = "<left-out secret password>"
+    programs.node_modules.upload = "<left-out file node_modules>"
+
+So a pack needs no list of what it lacks, and nothing in it points at the sender's disk.  `harness.pack` writes the
+markers, and `harness.plan.supplies` replaces them.  A plan that still has one is refused (`harness.plan.checks`).
+
+>>> items_in({"start": "thingd --pass <left-out secret pass>"})
+[Item(kind='secret', name='pass')]
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from onethrone.harness.common import files
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.toml_system import sources
+
+FILE, SECRET, NUMBER = "file", "secret", "number"
+"""The kinds of item.  FILE includes folders, and NUMBER is a secret setting that is not a string."""
+MARKER = re.compile(r'<left-out (file(?= )|(?:secret|number)(?= [a-z0-9_]+>)) ([^<>"\\\x00-\x1f]{1,300})>')
+DEPTH_MAX = 12
+"""No input of ours is nested deeper, but a hostile one may be."""
+
+
+class Item(NamedTuple):
+    """Something that was left out.  The name of a file is a relative path, and may contain `{version}`."""
+
+    kind: str
+    name: str
+
+    @property
+    def marker(self) -> str:
+        return f"<left-out {self.kind} {self.name}>"
+
+    @property
+    def variable(self) -> str:
+        """The environment variable that supplies a secret.  Its prefix keeps a pack from reading any other variable."""
+        return f"ONETHRONE_SECRET_{self.name.upper()}"
+
+    @property
+    def how_to_set(self) -> str:
+        return f"add --set {self.name}=VALUE, or set {self.variable} in the environment"
+
+    @property
+    def how_to_upload(self) -> str:
+        return f"add --upload {shlex.quote(f'PATH/TO/{self.name}')}"
+
+
+def map_texts(value: Any, change: Callable[[str], Any], depth: int = 0) -> Any:
+    """A copy of TOML or JSON data, with each string changed.  Keys stay as they are."""
+    if isinstance(value, str):
+        return change(value)
+    if isinstance(value, dict) and depth < DEPTH_MAX:
+        return {key: map_texts(item, change, depth + 1) for key, item in value.items()}
+    if isinstance(value, list | tuple) and depth < DEPTH_MAX:
+        return [map_texts(item, change, depth + 1) for item in value]
+    return value
+
+
+def items_in(value: Any, systems: Iterable[Path] = ()) -> list[Item]:
+    """The items whose markers are in this data, or in these system files and their copied files."""
+    texts: list[str] = []
+    map_texts(value, texts.append)
+    texts += [sources.text_of(path) for system in systems for path in files_of(system)]
+    return list(dict.fromkeys(Item(*match) for text in texts for match in MARKER.findall(text)))
+
+
+def systems_of(plan: dict[str, Any]) -> list[Path]:
+    """The system file that the document of a plan names, if any.  The document may be invalid."""
+    system = plan.get("system")
+    names = list(system) if isinstance(system, dict) else [system]
+    return [Path(file) for name in names if isinstance(name, str) and (file := notation.file_in(name))]
+
+
+def files_of(system: Path) -> list[Path]:
+    """A system file, and the regular files that a run has copied for it.  Links are not followed."""
+    paths, folder = [system], sources.folder_of(system)
+    if sources.has_copies(system) and not os.path.islink(folder):
+        with contextlib.suppress(OSError):  # whoever uses the system reports what cannot be read
+            paths += sorted(files.walk(folder))
+    return [path for path in paths if os.path.isfile(path) and not os.path.islink(path)]

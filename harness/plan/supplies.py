@@ -1,0 +1,356 @@
+"""How the receiver of a pack supplies what was left out of it (`harness.plan.left_out`).
+
+    onethrone run --schedule sent.zip --trust --upload certs/server.key --set password=hunter2
+
+The rules:
+
+1.  A file comes from `--upload`, which names the file or a folder that contains it.  Otherwise it is looked for beside
+    the pack, unless it may be private: a pack chooses the names, and could ask for the receiver's own `.env`.
+2.  A secret comes from `--set`, or from the variable `ONETHRONE_SECRET_NAME`.
+3.  One error names everything that is missing.
+4.  The pack's own files never change.  Its system file is completed in a new folder `.supplied-*` among them, which
+    only this user can read.  From there on it is an ordinary system file, also for child processes and `--resume`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import Any, NamedTuple
+
+import tomli_w
+
+from onethrone.harness import Option, UsageError
+from onethrone.harness.common import files, provenance, toml
+from onethrone.harness.common.embedding import notify
+from onethrone.harness.plan import left_out
+from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.compose import copies, mounts
+from onethrone.harness.systems.compose import file as compose_file
+from onethrone.harness.systems.lease.file import STORE_COPY
+from onethrone.harness.systems.packages import uploads
+from onethrone.harness.systems.toml_system import sources
+
+FOLDER_PREFIX = ".supplied-"
+_VERSION = "{version}"
+
+
+class Supplies(NamedTuple):
+    """What the options of a command offer.
+
+    Attributes:
+        uploads: The values of `--upload`, each PATH or NAME=PATH.
+        settings: The values of `--set`, each NAME=VALUE.
+        is_test: They come from pytest, which spells its options differently.
+    """
+
+    uploads: Sequence[str] = ()
+    settings: Sequence[str] = ()
+    is_test: bool = False
+
+    @classmethod
+    def of(cls, options: Mapping[str, Any], settings: Sequence[str] | None = None) -> Supplies:
+        """Those among the options of a run.  The uploads of a `candidate` are its own."""
+        paths = () if options.get("candidate") else options.get("upload") or ()
+        return cls([os.fspath(path) for path in paths], options.get("settings", ()) if settings is None else settings)
+
+
+NO_SUPPLIES = Supplies()
+
+
+def completed_plan(document: dict[str, Any], folder: Path, supplies: Supplies) -> dict[str, Any]:
+    """The document of a plan in this folder, with the supplies in place of its markers.  Raises UsageError."""
+    systems, system = left_out.systems_of(document), document.get("system")
+    if isinstance(system, dict):
+        replaced = {change.partition("=")[0] for change in supplies.settings}
+        document = document | {"system": {name: _without(table, replaced) for name, table in system.items()}}
+    document, moved = _completed(document, systems, folder, supplies)
+    if moved and isinstance(system, dict):
+        document["system"] = {_with_moved(name, moved): table for name, table in document["system"].items()}
+    return document
+
+
+def _without(settings: Any, replaced: set[str]) -> Any:
+    """A setting that `--set` replaces as a whole no longer needs the secrets in it."""
+    if not isinstance(settings, dict):
+        return settings
+    kept = dict(settings)
+    for name in replaced & settings.keys():
+        if any(item.name != name for item in left_out.items_in(settings[name])):
+            del kept[name]
+    return kept
+
+
+def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str]) -> dict[str, Any]:
+    """The options of a test in this folder, with the supplies in place of their markers.  Raises UsageError."""
+    marked = {key: options[key] for key in ("system", "settings", "promises", "workload") if key in options}
+    systems = [Path(name) for name in notation.files_in(str(options.get("system") or ""))]
+    if not left_out.items_in(marked, systems):
+        return options
+    return options | _completed(marked, systems, folder, Supplies(upload, is_test=True))[0]
+
+
+def other_settings(changes: Sequence[str], plan: dict[str, Any], own: Sequence[str]) -> list[str]:
+    """The values of `--set` without those that only supply a secret of this plan.  `own` are the system's settings."""
+    secrets = {item.name for item in left_out.items_in(plan, left_out.systems_of(plan)) if item.kind != FILE}
+    return [change for change in changes if change.partition("=")[0] not in secrets - set(own)]
+
+
+def refuse_other_settings(changes: Sequence[str], plan_file: Path) -> None:
+    """Raise UsageError unless each value of `--set` supplies a secret, for commands that change no settings."""
+    if not changes:
+        return
+    plan = toml.read(plan_file) if plan_file.is_file() else {}
+    items = left_out.items_in(plan, [plan_file.parent / system for system in left_out.systems_of(plan)])
+    names = [item.name for item in items if item.kind != FILE]
+    for name in (change.partition("=")[0] for change in changes):
+        if name not in names:
+            raise UsageError(
+                f"this run has no masked secret called {name} (it has: {', '.join(names) or 'none'})",
+                where=Option("settings"),
+                remedy="To change a setting, repeat the run with `onethrone run`, and use the new run.",
+            )
+
+
+def describe(item: Item, folder: Path) -> str:
+    """Where an item of the pack in this folder would come from, for the list that precedes `--trust`."""
+    if item.kind != FILE:
+        return f"the secret {item.name}, from --set or {item.variable}"
+    path = _beside(folder) / item.name
+    if _is_safe_beside(item, folder):
+        return f"{item.name}: {os.path.realpath(path)} OF THIS MACHINE is used, unless --upload names another"
+    return f"{item.name}, only from --upload" if _exists(path) else f"{item.name}, from --upload or beside the pack"
+
+
+# ---- finding the supplies --------------------------------------------------------------------------------------------
+
+
+def _completed(
+    data: dict[str, Any], systems: list[Path], folder: Path, supplies: Supplies
+) -> tuple[dict[str, Any], dict[str, str]]:
+    """The data without markers, and the path of each completed system file by that of its original."""
+    items = left_out.items_in(data, systems)
+    values = _files(items, folder, supplies) | _secrets(items, supplies)
+    if missing := [item for item in items if item not in values]:
+        raise _incomplete(missing, systems, folder, supplies)
+    if not items:
+        return data, {}
+    moved = {str(one): str(_completed_system(one, values)) for one in systems if left_out.items_in(None, [one])}
+    return left_out.map_texts(data, lambda text: _filled(_with_moved(text, moved), values)), moved
+
+
+def _with_moved(text: str, moved: Mapping[str, str]) -> str:
+    for old, new in moved.items():
+        text = text.replace(old, new)
+    return text
+
+
+def _secrets(items: list[Item], supplies: Supplies) -> dict[Item, str]:
+    given = {name: value for name, _, value in (change.partition("=") for change in supplies.settings)}
+    values = {}
+    for item in items:
+        value = given.get(item.name, os.environ.get(item.variable))
+        if item.kind == FILE or value is None:
+            continue
+        if item.kind == NUMBER and not re.fullmatch(r"-?[0-9]{1,18}", value):
+            raise UsageError(f"the secret {item.name} needs a whole number")
+        values[item] = value
+    return values
+
+
+def _files(items: list[Item], folder: Path, supplies: Supplies) -> dict[Item, str]:
+    """The absolute path of each file that is supplied (rule 1)."""
+    wanted = [item for item in items if item.kind == FILE]
+    found: dict[Item, Path] = {}
+    for upload in supplies.uploads:
+        found |= _supplied_by(upload, wanted)
+    for item in wanted:
+        if item not in found and _is_safe_beside(item, folder):
+            found[item] = _beside(folder) / item.name
+    for item, path in found.items():
+        notify(f"the pack left out {item.name}; using {path}")
+    return {item: str(path) for item, path in found.items()}
+
+
+def _supplied_by(upload: str, wanted: list[Item]) -> dict[Item, Path]:
+    """The items that one value of `--upload` stands for.  Raises UsageError if there are none."""
+    name, _, other = upload.partition("=")
+    named = [item for item in wanted if item.name == name and other]
+    path = Path(os.path.abspath(os.path.expanduser(other if named else upload)))
+    if not os.path.exists(path):
+        raise UsageError(f"there is no file or folder {path}", where=Option("upload"))
+    if named:
+        return {named[0]: path}
+    if found := _with_same_name(path, wanted) or _inside(path, wanted):
+        return found
+    if not wanted:
+        raise UsageError("this run is not a pack from which files were left out", where=Option("upload"))
+    raise UsageError(
+        f"{path} is none of the files that the pack left out: {', '.join(item.name for item in wanted)}",
+        where=Option("upload"),
+        remedy=f"If your file has another name, write {wanted[0].name}={upload}.",
+    )
+
+
+def _with_same_name(path: Path, wanted: list[Item]) -> dict[Item, Path]:
+    """The item whose name ends most like this path.  n1/server.key and n2/server.key differ only in their folders."""
+    shared = {item: _shared_ending(path, item.name) for item in wanted}
+    longest = max(map(len, shared.values()), default=0)
+    best = [item for item, parts in shared.items() if parts and len(parts) == longest]
+    best = [item for item in best if "/".join(shared[item]) == item.name] or best
+    if len(best) > 1:
+        raise UsageError(
+            f"{path} could be {' or '.join(item.name for item in best)}",
+            where=Option("upload"),
+            remedy=f"Say which, as in {best[0].name}={path}.",
+        )
+    return {item: path.parents[longest - 1].joinpath(*shared[item]) for item in best}
+
+
+def _shared_ending(path: Path, name: str) -> list[str]:
+    """The last parts of an item's name that the path has too.  `{version}` stands for any release."""
+    shared: list[str] = []
+    for own, part in zip(reversed(path.parts[1:]), reversed(name.split("/")), strict=False):
+        if not re.fullmatch(re.escape(part).replace(re.escape(_VERSION), r"\w[\w.+-]*"), own):
+            break
+        shared.insert(0, part)
+    return shared
+
+
+def _inside(folder: Path, wanted: list[Item]) -> dict[Item, Path]:
+    """The items in a folder that the user names.  A home folder holds too much to count as a choice."""
+    found = {}
+    for item in () if mounts.refusal(str(folder)) else wanted:
+        paths = [folder / item.name, folder.parent / item.name] if sources.is_below(item.name) else []
+        for path in paths:
+            if _exists(path) and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
+                found[item] = path
+    return found
+
+
+def _beside(folder: Path) -> Path:
+    """The folder in which a pack lies.  `folder` is the unpacked pack, or the folder of its test."""
+    folder = Path(os.path.abspath(folder))
+    is_test = not provenance.is_run(folder) and provenance.is_run(folder.parent)
+    return folder.parent.parent if is_test else folder.parent
+
+
+def _releases(path: Path) -> list[Path]:
+    """The paths that exist for this one, which may contain `{version}`."""
+    if _VERSION in str(path):
+        return [Path(str(path).replace(_VERSION, version)) for version in uploads.list_releases(str(path))]
+    return [path] if os.path.exists(path) else []
+
+
+def _exists(path: Path) -> bool:
+    return bool(_releases(path))
+
+
+def _is_safe_beside(item: Item, folder: Path) -> bool:
+    """Whether the item lies beside the pack, and may be used without being named (rule 1)."""
+    paths = _releases(_beside(folder) / item.name) if sources.is_below(item.name) else []
+    return bool(paths) and not needs_upload(item) and not any(map(_may_be_private, paths))
+
+
+def needs_upload(item: Item) -> bool:
+    """Whether a file's name alone keeps it from being taken from beside the pack."""
+    return any(map(sources.has_secret_name, PurePosixPath(item.name).parts))
+
+
+def _may_be_private(path: Path) -> bool:
+    real = Path(os.path.realpath(path))
+    is_linked_to_secret = real.name != path.name and sources.has_secret_name(real.name)
+    return bool(mounts.refusal(str(path))) or is_linked_to_secret or any(sources.secret_files(real))
+
+
+def _incomplete(missing: list[Item], systems: list[Path], folder: Path, supplies: Supplies) -> UsageError:
+    lines = [f"  {item.name}: {_remedy(item, folder, supplies)}" for item in missing]
+    lines += [f"  {name}: set this variable of the Compose file in the environment" for name in _variables(systems)]
+    return UsageError(
+        "\n".join(["this pack cannot run until you supply what its sender left out:", *lines]), where=str(folder)
+    )
+
+
+def _remedy(item: Item, folder: Path, supplies: Supplies) -> str:
+    if item.kind != FILE:
+        return f"set {item.variable} in the environment" if supplies.is_test else item.how_to_set
+    path, upload = _beside(folder) / item.name, item.how_to_upload
+    if supplies.is_test:
+        upload = upload.replace("--upload ", "--onethrone-upload=")
+    if _exists(path):
+        return f"{upload} ({path} may be private, so it is used only if you name it)"
+    return upload if needs_upload(item) else f"put it in {_beside(folder)}, or {upload}"
+
+
+def _variables(systems: list[Path]) -> Iterator[str]:
+    for path in (path for system in systems for path in left_out.files_of(system)):
+        if notation.is_compose_file(path):
+            yield from compose_file.missing_secrets(path)
+
+
+# ---- completing a system file ----------------------------------------------------------------------------------------
+
+
+def is_system_file(path: Path, system: Path) -> bool:
+    """Whether one of `left_out.files_of(system)` describes a system or its store, and is no file for the hosts."""
+    return path.suffix == notation.FILE and (path == system or path.parent.name == STORE_COPY)
+
+
+def _filled(text: str, values: Mapping[Item, str]) -> str | int:
+    if (match := MARKER.fullmatch(text)) and match[1] == NUMBER:
+        return int(values[Item(*match.groups())])
+    return MARKER.sub(lambda match: values[Item(*match.groups())], text)
+
+
+def _completed_system(system: Path, values: Mapping[Item, str]) -> Path:
+    """Write the system file and its files without markers (rule 4), and return the new system file."""
+    try:
+        contents = {
+            path.relative_to(system.parent): _completed_file(path, system, values) for path in left_out.files_of(system)
+        }
+        # The name differs whenever the content does, but tells nobody anything about a secret.
+        folder = system.parent / f"{FOLDER_PREFIX}{provenance.seal(repr(contents).encode()).hex()[:12]}"
+        if not folder.is_dir():
+            _write_folder(folder, contents)
+    except OSError as error:
+        raise UsageError(
+            f"the pack cannot be completed: {error.strerror}", where=str(error.filename or system)
+        ) from None
+    except (UnicodeEncodeError, KeyError):
+        raise UsageError("the pack is damaged, or a supplied path or secret is not UTF-8", where=str(system)) from None
+    return folder / system.name
+
+
+def _completed_file(path: Path, system: Path, values: Mapping[Item, str]) -> bytes:
+    text = sources.text_of(path)
+    if not MARKER.search(text):
+        return files.read(path, sources.BYTES_MAX)
+    if is_system_file(path, system):
+        document = left_out.map_texts(toml.read(path, noun="system file"), lambda text: _filled(text, values))
+        return tomli_w.dumps(document).encode()
+    if copies.is_copy(path):
+        escaped = {item: value.replace("$", "$$") for item, value in values.items()}
+        return json.dumps(left_out.map_texts(json.loads(text), lambda text: _filled(text, escaped)), indent=1).encode()
+    if (match := MARKER.fullmatch(text)) and match[1] == FILE:
+        return files.read(Path(values[Item(*match.groups())]), sources.BYTES_MAX)
+    return str(_filled(text, values)).encode()
+
+
+def _write_folder(folder: Path, contents: Mapping[Path, bytes]) -> None:
+    partial_path = files.temporary_path(folder)
+    partial_path.mkdir(0o700)
+    try:
+        for name, content in contents.items():
+            (partial_path / name).parent.mkdir(parents=True, exist_ok=True)
+            (partial_path / name).write_bytes(content)
+        partial_path.rename(folder)
+    except OSError:
+        if not folder.is_dir():  # another command may have been faster
+            raise
+    finally:
+        shutil.rmtree(partial_path, ignore_errors=True)

@@ -1,0 +1,87 @@
+"""What counts as a secret in a command or a file, and what does not."""
+
+from __future__ import annotations
+
+import base64
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from onethrone.harness.pack import detection
+from onethrone.harness.systems.toml_system import sources
+
+KEY = ec.generate_private_key(ec.SECP256R1())
+PEM, DER = (
+    KEY.private_bytes(encoding, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    for encoding in (serialization.Encoding.PEM, serialization.Encoding.DER)
+)
+PUBLIC = KEY.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "thingd --password=tiger --verbose",
+        "thingd --id 1 --requirepass tiger",
+        "thingd --id 1 --db-password 'tiger'",
+        "PGPASSWORD=tiger psql",
+        "export API_KEY=tiger; exec thingd",
+        "redis-cli -h n1 -a tiger ping",
+        "curl -u me:tiger http://n1",
+        "postgres://me:tiger@db/x",
+        "host=db password=tiger dbname=x",
+        "jdbc:x://db?user=me&password=tiger&ssl=true",
+        "port 6379\nmasterauth tiger\n",
+        'port 6379\nrequirepass "tiger"\n',
+        "superuser:\n  password: tiger\n",
+        "users: [{ user: me, password: tiger }]",
+        '{"user": "me", "secret": "tiger"}',
+        "[db]\npassword = tiger\n",
+    ],
+)
+def test_a_secret_is_found(text: str) -> None:
+    assert [found.value for found in detection.find(text)] == ["tiger"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "etcd --initial-cluster-token cluster-one --key-file=server.key --auth-token simple",
+        "thingd --password {password} --secret=$SECRET --pass=${PASS} --api-key $(cat key)",
+        "thingd --password-file /run/secrets/db --no-password --verbose",
+        "psql postgres://me:{password}@db postgres://me:$PASSWORD@db",
+        "thingd --key leader --auth none --lock-key jobs/1 -p6379 --user 1000:1000",
+        "password_encryption = scram-sha-256\npassword:\n  file: x\n",
+        "token = int(line)\ntoken=$((token + 1))\ntoken=5",
+        'echo "wrong password: try again"',
+        PUBLIC.decode(),
+    ],
+)
+def test_other_text_has_none(text: str) -> None:
+    assert detection.find(text) == []
+
+
+def test_source_code_has_a_secret_only_in_quotes() -> None:
+    code = "password = other\nprint('token:', token, 'x')\nconnect(password='tiger')"
+    assert [found.value for found in detection.find(code, is_code=True)] == ["tiger"]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "is_secret"),
+    [
+        ("notes.txt", PEM, True),
+        ("tls.bin", DER, True),
+        ("config.yaml", b"tls: |\n  " + PEM.replace(b"\n", b"\n  "), True),
+        ("manifest.yaml", b"data: " + base64.b64encode(PEM), True),
+        ("both.pem", PUBLIC + PEM, True),
+        ("ca.pem", PUBLIC, False),
+        ("public.key", PUBLIC, False),
+        ("app.yaml", b"port: 1", False),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_key_is_recognized_by_its_content(tmp_path: Path, name: str, content: bytes, is_secret: bool) -> None:
+    (tmp_path / name).write_bytes(content)
+    assert sources.may_be_secret(tmp_path / name) is is_secret
