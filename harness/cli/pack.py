@@ -20,6 +20,7 @@ from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan import supplies
 from onethrone.harness.plan.left_out import FILE
 from onethrone.harness.runs import programs
+from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.toml_system import sources
 
@@ -67,9 +68,12 @@ def _to_supply(packed: Pack, run: Path) -> Iterator[str]:
     marked = [str(packed.origins.get(item, item.name)) for item in packed.needed if item.kind == FILE]
     for record in {record.origin: record for record in programs.recorded(run) if record.is_local}.values():
         if not any(fnmatchcase(record.origin, f"*{path.replace('{version}', '*')}") for path in marked):
-            yield f"the pack does not include {record.origin}; its receiver needs it under the same name"
+            yield f"the pack does not include {record.origin}; send that separately"
     with contextlib.suppress(UsageError):  # a run may lack its plan
         plan = plan_file.read(run / "plan.toml")
+        for file in dict.fromkeys(file for text in plan.hosts.systems.values() for file in notation.files_in(text)):
+            if file != plan.system:
+                yield f"the pack does not include {file}; send that too, and its receiver must name it in --system"
         for reference in (plan.system, *(plan.promises or ()), plan.workload.custom_client):
             module = reference.rpartition(":")[0]
             if all(part.isidentifier() for part in module.split(".")) and not module.endswith(".py"):

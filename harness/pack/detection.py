@@ -38,8 +38,9 @@ _SECRET_NAME = re.compile(
     re.IGNORECASE,
 )
 _HARMLESS_NAME = re.compile(
-    r"(cluster|fenc(e|ing)|initial|next|last|page|lease|lock)[_.-]?token$|^(old)?pwd$"
-    r"|[_.-](file|path|dir|name|type|mode|method|encryption|policy|length|timeout|ttl|env|command|s|ms)$|file$",
+    r"(cluster|fenc(e|ing)|initial|next|last|page|lease|lock)[_.-]?token$|^(old)?pwd$|^pgpass$"
+    r"|[_.-](file|path|dir|name|type|mode|method|encryption|policy|length|timeout|ttl|env|command|s|ms)$|file$"
+    r"|[_.-](shares|threshold|count|size|version|port|host|user)$",
     re.IGNORECASE,
 )
 _HINTING_NAME = re.compile(r"key|auth|token|cred|salt|priv|encrypt|jwt|bearer|webhook|licen[cs]e", re.IGNORECASE)
@@ -51,23 +52,26 @@ _LOGIN = re.compile(r"[\w.-]+:(?!//|\d{1,5}$)\S{4,}")
 _NAME = r"(?P<name>[A-Za-z_][\w.-]{0,60}+)"
 _QUOTED = r"""(?P<quote>["'])(?P<value>(?:\\.|(?!(?P=quote))[^\\\n]){1,999})(?P=quote)"""
 _BARE = r"""(?P<value>[^\s"'`;&,$({\[<\\%|>=#-][^\s"'`;&,)}]{0,999}+)"""
-_TO_END_OF_WORD = r"""(?P<value>[^\s"'`$({\[<\\%|>=#:-]\S{0,999}?)(?=[,;]?(?:\s|$))"""
+_TO_END_OF_WORD = r"""(?P<value>[^\s"'`$({\[<\\%|>=#:&*-]\S{0,999}?)(?=[,;]?(?:\s|$))"""
 _LINE = r"^[ \t]*+(?:- |export |--?)?"
-_QUOTED_PAIR = re.compile(rf"""(?<![\w.-])-{{0,2}}{_NAME}["']?[ \t]*+(?:=>?|:)[ \t]*+{_QUOTED}""")
+_QUOTED_PAIR = re.compile(rf"""(?<![\w.-])-{{0,2}}{_NAME}(?:["']?[ \t]*+=>?|["'][ \t]*+:|:)[ \t]*+{_QUOTED}""")
 _PAIRS = (
     _QUOTED_PAIR,
     re.compile(rf"(?:{_LINE}|(?<!\S)--?){_NAME}[ \t]++{_QUOTED}", re.MULTILINE),
     re.compile(rf"{_LINE}{_NAME}(?:[ \t]*+[=:][ \t]*+|[ \t]++(?=\S+[ \t]*$)){_TO_END_OF_WORD}", re.MULTILINE),
     re.compile(rf"(?<![\w.-])-{{0,2}}{_NAME}=(?={_BARE})"),
     re.compile(rf"(?<!\S)--?{_NAME}[ \t]++{_BARE}"),
-    re.compile(rf"[{{,][ \t]*+{_NAME}:[ \t]*+{_BARE}"),
+    re.compile(rf"(?<!\$)[{{,][ \t]*+{_NAME}:[ \t]*+{_BARE}"),
 )
 """The ways in which command lines, INI, YAML and JSON give a name its value."""
 _FORMS = (
     ("private_key", re.compile(rf"(?P<value>{sources.KEY_BLOCK})")),
     ("password", re.compile(r"""://[\w.%+-]{0,99}:(?P<value>[^\s"'/]{1,999})@""")),
     ("password", re.compile(r"""(?<![\w.-])[\w.-]{1,99}:(?P<value>[^\s"'/]{1,999})@tcp\(""")),
-    ("password", re.compile(r"""(?<!\S)(?:-u|--user)[ =]["']?(?P<user>[\w.@-]+):(?!(?P=user)\b)(?P<value>[^\s"']+)""")),
+    (
+        "password",
+        re.compile(r"""(?<!\S)(?:-u|--user)[ =]["']?(?P<user>[\w.@-]+):(?!(?P=user)\b|\d{1,5}\b)(?P<value>[^\s"']+)"""),
+    ),
     ("password", re.compile(r"""-cli [^\n|;&]{0,200}?(?<= )-a ["']?(?P<value>[^\s"']+)""")),
     ("token", re.compile(r"(?:https?|nats)://(?P<value>[\w.~-]{16,999})@")),
     ("token", re.compile(r"Authorization: *(?:Bearer|Basic) +(?P<value>[\w+/=.~-]{8,})", re.IGNORECASE)),

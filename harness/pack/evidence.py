@@ -104,7 +104,8 @@ class EvidenceMask:
     def __init__(self, names: Mapping[str, str], common: Collection[str]) -> None:
         self._values = set(names)
         self._anywhere = masking.Mask(self._values - set(common))
-        labels = "|".join({"pass[a-z]*", "pwd", *(names[value].replace("_", "[_.-]?") for value in common)})
+        own_labels = {re.escape(names[value]).replace("_", "[_.-]?") for value in common}
+        labels = "|".join(["pass[a-z]*", "pwd", *sorted(own_labels)])
         values = "|".join(map(re.escape, sorted(common, key=len, reverse=True))) or "(?!)"
         after_name = rf"""((?i:{labels})["'\\]*(?: ?[=:] ?|["'\\]*, ["'\\]| )["'\\]*|://[\w.-]*:(?=\S+@))"""
         self._named = re.compile(rf"{after_name}({values})(?![A-Za-z0-9])".encode()) if common else None

@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import itertools
 import json
 import os
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -31,13 +32,15 @@ from onethrone.harness.plan import left_out, originals, supplies
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
 from onethrone.harness.results import shrink_file
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.compose import copies
+from onethrone.harness.systems.compose import copies, mounts
 from onethrone.harness.systems.lease.file import store_file
 from onethrone.harness.systems.toml_system import placeholders, programs, sources
 
 PLAN = "plan.toml"
 _PATTERN_TABLES = ("patterns", "imports", "events", "claims", "refusals")
 """The tables of a system file that describe logs, where `token=` is followed by a regular expression."""
+_SECRETS_PER_ITEM_MAX = 1000
+"""Each one slows down the search through the logs.  A private key has up to 50 lines."""
 _TEST_OPTION = re.compile(r"^(SETTINGS = |    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
 """The lines of a generated test (`experiments.pytest_file`) that may have a secret or a path."""
 
@@ -70,12 +73,14 @@ class Inputs:
 
     Attributes:
         secrets: Each secret value, with the item that stands for it.
+        in_files: The name of each secret in the files that are left out, by its value.
         origins: Where the sender has each file that is left out.
         dropped: The names of files that must not be packed.
     """
 
     def __init__(self, paths: Mapping[str, Path], uploaded: Collection[str]) -> None:
         self.secrets: dict[str, Item] = {}
+        self.in_files: dict[str, str] = {}
         self.origins: dict[Item, Path] = {}
         self.dropped: set[str] = set()
         self._names = {path: name for name, path in paths.items()}
@@ -88,7 +93,9 @@ class Inputs:
         self._systems: list[Path] = []
         self._settings: dict[str, Any] = {}
         if PLAN in paths:
-            with contextlib.suppress(UsageError):  # a damaged plan cannot be run, so it is masked like a log
+            with contextlib.suppress(
+                UsageError, RecursionError
+            ):  # a damaged plan cannot be run, so it is masked like a log
                 self._read(paths)
 
     def __contains__(self, name: str) -> bool:
@@ -131,7 +138,10 @@ class Inputs:
     def mark_files(self) -> None:
         """Replace each path of a file that the pack will not have."""
         for system in self._of_kind("system"):
-            self._mark_files_of(system)
+            settings = self._settings_for(system.path)
+            _choose_tables(system.data, settings)
+            self._mark_secret_files(system, settings)
+            self._mark_uploads(system, settings)
         for compose in self._of_kind("compose"):
             for path in copies.mounts_left_behind(compose.path):
                 if not MARKER.search(path):
@@ -139,7 +149,7 @@ class Inputs:
         named = self._texts_that_may_be_paths()
         self._local_paths |= {path: self._file_item(Path(path)) for path in self._uploaded if path in named}
         for one in self._of_kind("compose"):
-            one.data = left_out.map_texts(one.data, self._marked_path)
+            self._mark_compose_paths(one.data)
         for one in self._of_kind("plan", "system", "test"):
             _change_settings(one, lambda settings: left_out.map_texts(settings, self._marked_path))
             _change_references(one, self._marked_reference)
@@ -152,6 +162,16 @@ class Inputs:
         left_out.map_texts([one.data for one in self._of_kind("plan", "compose")], texts.append)
         return texts
 
+    def _mark_compose_paths(self, document: dict[str, Any]) -> None:
+        """Only where a path is one on this machine: the target of a mount is often the same text as its source."""
+        services = list(document.get("services", {}).values())
+        volumes = [volume for service in services for volume in service.get("volumes", ())]
+        contents = [*document.get("secrets", {}).values(), *document.get("configs", {}).values()]
+        for key, tables in (("image", services), ("source", volumes), ("file", contents)):
+            for table in tables:
+                if key in table:
+                    table[key] = self._marked_path(table[key])
+
     def _marked_path(self, text: str) -> str:
         return self._local_paths[text].marker if text in self._local_paths else text
 
@@ -159,18 +179,21 @@ class Inputs:
         file, _, name = reference.rpartition(":")
         return f"{self._file_item(Path(file)).marker}:{name}" if file.endswith(".py") else reference
 
-    def _mark_files_of(self, system: _Input) -> None:
-        document, path, settings = system.data, system.path, self._settings_for(system.path)
-        filled = placeholders.with_settings(document, settings)
-        for name, source in _entries(filled, "files", "from"):
+    def _mark_secret_files(self, system: _Input, settings: dict[str, Any]) -> None:
+        document, path = system.data, system.path
+        for name, source in _entries(placeholders.with_settings(document, settings), "files", "from"):
             copy, item = sources.copy_path(path, source), None
             if copy not in self._names:
                 item = self._file_item(sources.origin(path) / source, source)
-            elif _is_secret_copy(source, copy):
+            elif _is_secret_copy(copy, source, name):
                 self.dropped.add(self._names[copy])
                 item = self._file_item(sources.origin(path) / source, source, copy)
             if item:
                 document["files"][name] = {"from": item.marker}
+
+    def _mark_uploads(self, system: _Input, settings: dict[str, Any]) -> None:
+        document, path = system.data, system.path
+        filled = placeholders.with_settings(document, settings)
         # With `{version}` still in its path, `bisect` finds the other releases on the receiver's machine.
         unversioned = placeholders.with_settings(document, {**settings, "version": "{version}"})
         for key in ("upload", "image"):
@@ -215,10 +238,15 @@ class Inputs:
         items = (Item(FILE, re.sub(r'[<>"\\\x00-\x1f\ud800-\udfff]', "_", name)[-300:]) for name in names)
         item = next(item for item in items if item not in self.origins)
         self.origins[item] = path
-        for file in [copy] if copy else sources.secret_files(path):
-            for name, value in detection.in_secret_file(file):
-                self._secret_item(name, value)
+        if copy:
+            self._learn_secrets([copy])
+        elif not mounts.refusal(str(path)):  # somebody else's run may name /proc, or your whole home folder
+            self._learn_secrets(sources.secret_files(path))
         return item
+
+    def _learn_secrets(self, paths: Iterable[Path]) -> None:
+        found = (pair for path in paths for pair in detection.in_secret_file(path))
+        self.in_files |= {value: name for name, value in itertools.islice(found, _SECRETS_PER_ITEM_MAX)}
 
     # ---- step 2 ------------------------------------------------------------------------------------------------------
 
@@ -291,14 +319,21 @@ class Inputs:
 
     # ---- step 3 ------------------------------------------------------------------------------------------------------
 
-    def mark_repeated_secrets(self, distinctive: Collection[str]) -> None:
-        """Replace these secrets wherever else they stand.  A text that has one in another encoding goes as a whole."""
+    def mark_repeated_secrets(self, distinctive: Mapping[str, str]) -> None:
+        """Replace these secrets, whose names are given by value, wherever else they stand.
+
+        A string or a file that has one in another encoding is left out as a whole.
+        """
         mask = masking.Mask(distinctive)
-        exact = sorted((value for value in distinctive if value in self.secrets), key=len, reverse=True)
+        exact = sorted(distinctive, key=len, reverse=True)
         pattern = re.compile("|".join([MARKER.pattern, *map(_as_pattern, exact)]))
 
+        def marker_for(match: re.Match[str]) -> str:
+            is_marker = match[1] is not None
+            return match[0] if is_marker else self._secret_item(distinctive[match[0]], match[0]).marker
+
         def marked(text: str) -> str:
-            return pattern.sub(lambda match: match[0] if match[1] else self.secrets[match[0]].marker, text)
+            return pattern.sub(marker_for, text)
 
         def still_has_secret(text: str) -> bool:
             return mask.is_in(MARKER.sub(" ", text).encode(errors="surrogatepass"))
@@ -309,23 +344,27 @@ class Inputs:
         for one in self._of_kind("plan", "system", "compose"):
             one.data = left_out.map_texts(one.data, marked_value)
         for one in self._of_kind("file"):
-            if sources.is_public_key(one.path):
+            if sources.is_public_key(one.path):  # it may share a line with its private key
                 continue
-            one.data = marked(one.data)
-            if still_has_secret(one.data) if one.data else mask.is_in(files.read(one.path)):
+            is_binary, one.data = not one.data, marked(one.data)
+            if still_has_secret(one.data) or (is_binary and mask.is_in(files.read(one.path))):
                 self._mark_whole_file(one)
         for one in self._of_kind("test"):
             _change_settings(one, lambda settings: left_out.map_texts(settings, marked_value))
-            options = [match[2] for match in _TEST_OPTION.finditer(one.data)]
-            if self.secrets and any(_literal(option) is None for option in options):
-                self.dropped.add(self._names[one.path])  # an older version wrote it, in a form that we cannot change
-            one.data = "\n".join(line if MARKER.search(line) else mask.text(line) for line in one.data.split("\n"))
+            self._mask_test(one, mask)
+
+    def _mask_test(self, test: _Input, mask: masking.Mask) -> None:
+        """Its docstring and its comments tell what happened, and may quote a log."""
+        options = [match[2] for match in _TEST_OPTION.finditer(test.data)]
+        if (self.secrets or mask.secrets) and any(_literal(option) is None for option in options):
+            self.dropped.add(self._names[test.path])  # an older version wrote it, in a form that we cannot change
+        test.data = "\n".join(line if MARKER.search(line) else mask.text(line) for line in test.data.split("\n"))
 
     # ---- the result --------------------------------------------------------------------------------------------------
 
     def contents(self) -> Iterator[tuple[str, bytes]]:
         """Each input as it is packed, by its name.  A TOML file that has a secret in a comment loses its comments."""
-        mask = masking.Mask(self.secrets)
+        mask = masking.Mask([*self.secrets, *self.in_files])
         for name, one in self._inputs.items():
             if name not in self.dropped:
                 comments = re.findall(r"(?m)(?:^|\s)# *(.*)", sources.text_of(one.path))
@@ -349,6 +388,14 @@ def _settings_of(plan: dict[str, Any]) -> dict[str, Any]:
     return next((table for table in tables if isinstance(table, dict)), {})
 
 
+def _choose_tables(document: dict[str, Any], settings: dict[str, Any]) -> None:
+    """If all of `[files]` or `[programs]` is conditional, keep the branch that the run used."""
+    filled = placeholders.with_settings(document, settings)
+    for table in ("files", "programs"):
+        if isinstance(filled.get(table), dict) and "when" in document[table]:
+            document[table] = filled[table]
+
+
 def _entries(document: dict[str, Any], table: str, key: str) -> Iterator[tuple[str, str]]:
     """The paths that the entries of `[files]` or `[programs]` have under this key, unless they are markers already."""
     entries = document.get(table)
@@ -358,13 +405,14 @@ def _entries(document: dict[str, Any], table: str, key: str) -> Iterator[tuple[s
             yield name, path
 
 
-def _is_secret_copy(source: str, copy: Path) -> bool:
-    """A copy's own name is percent-encoded, so the name that counts is the one in the system file."""
+def _is_secret_copy(copy: Path, source: str, target: str) -> bool:
+    """Judges the copy of a file by its content, by its name on this machine, and by its name on the hosts."""
     path = PurePosixPath(source)
     is_in_secret_folder = path.parent.name in sources.SECRET_FOLDERS and path.suffix not in sources.SOURCE_CODE
     if not copy.stat().st_size or sources.is_public_key(copy):
         return False
-    return is_in_secret_folder or sources.has_secret_name(path.name) or sources.has_private_key(copy)
+    has_secret_name = sources.has_secret_name(path.name) or sources.has_secret_name(PurePosixPath(target).name)
+    return is_in_secret_folder or has_secret_name or sources.has_private_key(copy)
 
 
 def _identifier(name: str) -> str:

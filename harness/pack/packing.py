@@ -78,13 +78,13 @@ def _without_secrets(folder: Path, copy: Path, result: Pack) -> dict[str, Path]:
     result.omitted = [name for name, path in recorded.items() if _is_stray_secret(path)]
     recorded = {name: path for name, path in recorded.items() if name not in result.omitted}
 
-    names = _secrets_in(folder, recorded) | {value: item.name for value, item in inputs.secrets.items()}
-    names = {part: name for value, name in names.items() for part in _parts_of(value)} | names
+    whole = _secrets_in(folder, recorded) | inputs.in_files | {value: one.name for value, one in inputs.secrets.items()}
+    names = {part: name for value, name in whole.items() for part in _parts_of(value)} | whole
     common = evidence.common_among(names, folder, [*paths, *map(str, inputs.origins.values())], inputs.text())
-    inputs.mark_repeated_secrets(names.keys() - common)
+    inputs.mark_repeated_secrets({value: name for value, name in names.items() if value not in common})
     result.needed, result.origins = inputs.items(), inputs.origins
     result.masked = sorted(set(names.values()))
-    result.common = sorted({item.name for value, item in inputs.secrets.items() if value in common})
+    result.common = sorted({name for value, name in whole.items() if value in common})
 
     for name, content in inputs.contents():
         _new_file(copy, name).write_bytes(content)

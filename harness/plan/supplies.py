@@ -88,7 +88,7 @@ def _without(settings: Any, replaced: set[str]) -> Any:
 
 def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str]) -> dict[str, Any]:
     """The options of a test in this folder, with the supplies in place of their markers.  Raises UsageError."""
-    marked = {key: options[key] for key in ("system", "settings", "promises", "workload") if key in options}
+    marked = {key: value for key, value in options.items() if key in ("system", "settings", "promises", "workload")}
     systems = [Path(name) for name in notation.files_in(str(options.get("system") or ""))]
     if not left_out.items_in(marked, systems):
         return options
@@ -216,7 +216,7 @@ def _shared_ending(path: Path, name: str) -> list[str]:
     """The last parts of an item's name that the path has too.  `{version}` stands for any release."""
     shared: list[str] = []
     for own, part in zip(reversed(path.parts[1:]), reversed(name.split("/")), strict=False):
-        if not re.fullmatch(re.escape(part).replace(re.escape(_VERSION), r"\w[\w.+-]*"), own):
+        if not re.fullmatch(re.escape(part).replace(re.escape(_VERSION), r"v?\d[\w.+-]*"), own):
             break
         shared.insert(0, part)
     return shared

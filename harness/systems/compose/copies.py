@@ -94,20 +94,26 @@ def _parse(path: Path) -> tuple[dict[str, Any], Header] | None:
         return None
 
 
+def _model_of(path: Path) -> tuple[Model, Header] | None:
+    """None for any file that is no copy, or a damaged one."""
+    if not is_compose_file(path) or (parsed := _parse(path)) is None:
+        return None
+    try:
+        return msgspec.convert(parsed[0], Model), parsed[1]
+    except (msgspec.ValidationError, RecursionError):
+        return None
+
+
 def is_copy(path: Path) -> bool:
     """Whether a file is a run's copy of a Compose file."""
-    return is_compose_file(path) and _parse(path) is not None
+    return _model_of(path) is not None
 
 
 def mounts_left_behind(path: Path) -> list[str]:
     """The paths that a copy mounts from the original's machine, as it writes them."""
-    if (parsed := _parse(path)) is None:
+    if (parsed := _model_of(path)) is None:
         return []
-    document, header = parsed
-    try:
-        model = msgspec.convert(document, Model)
-    except (msgspec.ValidationError, RecursionError):
-        return []
+    model, header = parsed
     paths = (content.file for name in model.services for _, _, content in model.mounts_of(name))
     return [path for path in dict.fromkeys(paths) if path and path.replace("$$", "$") not in header.mounts]
 

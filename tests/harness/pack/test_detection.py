@@ -55,6 +55,8 @@ def test_a_secret_is_found(text: str) -> None:
         "thingd --key leader --auth none --lock-key jobs/1 -p6379 --user 1000:1000",
         "password_encryption = scram-sha-256\npassword:\n  file: x\n",
         "token = int(line)\ntoken=$((token + 1))\ntoken=5",
+        "x-passwords: &passwords\nurl: ${DB_PASSWORD:?}\npgpass: pgpass",
+        "ALTER ROLE app PASSWORD :'pw'",
         'echo "wrong password: try again"',
         PUBLIC.decode(),
     ],

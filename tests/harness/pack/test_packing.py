@@ -67,7 +67,7 @@ FILES = {
     "compose.yaml": f"""services:
   a: &a
     image: x
-    volumes: ['./tls:/tls', './ca.pem:/ca.pem']
+    volumes: ['./tls:${{PWD}}/tls', './ca.pem:/ca.pem']
     environment: {{DB_PASSWORD: {SECRET}Db, B: '${{TOKEN}}'}}
   b: *a
   c: *a""",
@@ -268,6 +268,7 @@ def test_a_setting_of_a_built_in_system_comes_back(setting: str, monkeypatch: py
 def test_a_compose_file_gets_its_mounts_and_passwords_back(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as shell:
         shell.setenv("TOKEN", f"{SECRET}Variable")
+        shell.setenv("PWD", str(Path.cwd()))
         shell.setattr("onethrone.harness.masking._masks", [Mask(())])
         run = failed({"system": "stack.toml"})
     sent(run, monkeypatch)
@@ -281,7 +282,8 @@ def test_a_compose_file_gets_its_mounts_and_passwords_back(monkeypatch: pytest.M
     plan = plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", *supplied)
     container = compose_file.read(schema.compose_file_of(Path(plan.system)) or Path()).services["a"].container
     assert "'a$b'" in str(container)
-    assert str(Path("mine/tls").resolve()) in str(container)
+    mounted = {Path(volume.target).parent.name: volume.source for volume in container.volumes}
+    assert mounted["sender"] == str(Path("mine/tls").resolve()), "its path in the container stays"
 
 
 def test_the_test_in_a_pack_takes_the_same_supplies(

@@ -167,7 +167,7 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     assert "masked: the values of IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
     assert "nothing else was masked" in output
     assert f"does not include {data}" in output
-    assert "does not include client.conf" in output
+    assert f"does not include {tmp_path}/mine/client.conf" in output
     assert not files_with(SECRET, tmp_path / "sent.zip")
     assert "thing.files/compose.yaml" in files_with("/app:nightly", tmp_path / "sent.zip")
     foreign = shutil.copytree(run, tmp_path / "foreign")
