@@ -5,9 +5,11 @@ from __future__ import annotations
 import base64
 import gzip
 import json
+import os
 import re
-import runpy
 import shutil
+import subprocess
+import sys
 import zipfile
 import zlib
 from collections.abc import Iterator
@@ -20,8 +22,8 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness.experiments import pytest_file
 from onethrone.harness.masking import Mask
-from onethrone.harness.plan import custom, supplies, written_schedule
 from onethrone.harness.plan import file as plan_file
+from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.schema import Plan, own_settings, system_of
 from onethrone.harness.results import shrink_file
 from onethrone.harness.runs.options import plan_of
@@ -286,10 +288,17 @@ def test_a_compose_file_gets_its_mounts_and_passwords_back(monkeypatch: pytest.M
     assert mounted["sender"] == str(Path("mine/tls").resolve()), "its path in the container stays"
 
 
-def test_the_test_in_a_pack_takes_the_same_supplies(
-    monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config
-) -> None:
-    pytestconfig.addinivalue_line("markers", "onethrone")
+PRINTS_THE_PLAN = """
+import contextlib, onethrone, pytest
+from onethrone.harness.runs.options import plan_of
+
+onethrone.run = lambda **options: pytest.fail(plan_of(options, contextlib.ExitStack())[0].to_toml(), pytrace=False)
+"""
+"""A pytest plug-in that ends a test when it has a complete plan."""
+
+
+@pytest.mark.slow
+def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = plan_file.load(failed(OPTIONS) / "plan.toml")
     shutil.copytree(Path(plan.system).parent, "small/runs/1/now")
     schedule = written_schedule.complete([{"kind": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
@@ -302,15 +311,20 @@ def test_the_test_in_a_pack_takes_the_same_supplies(
     sent(Path("small"), monkeypatch)
     assert not files_with(SECRET)
     onethrone("check", "sent.zip").expect(1)
+    Path("plug_in.py").write_text(PRINTS_THE_PLAN)
+
+    def output(*options: str) -> str:
+        command = [sys.executable, "-m", "pytest", "-p", "onethrone.pytest_plugin", "-p", "plug_in", "sent/test"]
+        environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+        done = subprocess.run([*command, *options], env=environment, capture_output=True, text=True, check=False)
+        return done.stdout + done.stderr
+
+    error = output()
+    assert all(advice in error for advice in ("ONETHRONE_SECRET_PASSWORD", "--onethrone-upload=PATH/TO/.env"))
     write(Path(), *FILES)
     monkeypatch.setenv("ONETHRONE_SECRET_PASSWORD", "mine")
-    (file,) = Path("sent/test").resolve().glob("test_*.py")
-    marked = runpy.run_path(str(file))["test_unique_leader_holds"].pytestmark[0].kwargs
-    options: Any = supplies.completed_test(marked, file.parent, PRIVATE[1::2])
-    with ExitStack() as resources:
-        plan = plan_of(options, resources)[0]
-    assert "--password mine" in what_hosts_get(plan)
-    assert custom.files_of(plan) == [Path("checks.py").resolve()]
+    printed = output(*(f"--onethrone-upload={path}" for path in PRIVATE[1::2]))
+    assert all(text in printed for text in ('password = "mine"', f"{Path.cwd()}/checks.py:holds", "runs the copy"))
 
 
 def test_a_marker_is_never_used_as_a_value(monkeypatch: pytest.MonkeyPatch) -> None:
