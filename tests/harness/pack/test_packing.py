@@ -257,6 +257,41 @@ def test_secrets_in_commands_and_copied_files_come_back(monkeypatch: pytest.Monk
     assert "me:from-the-shell@db" in got
 
 
+def test_a_default_a_number_an_inline_key_and_a_chosen_build_come_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("other.toml").write_text(f"""{PATTERNS}
+        start = "thingd {{password}} {{pin}}"  # was: --password {SECRET}Old
+        settings = {{password = "{SECRET}Default", pin = 4821, build = "build/thingd-1.0"}}
+        programs.thingd.upload = "{{build}}"
+        files.tls = {json.dumps(KEY)}""")
+    sent(failed({"system": "other.toml", "settings": ["build=build/thingd-2.0"]}, KEY_LINE), monkeypatch)
+    assert not files_with(SECRET) | files_with("pin = 4821") | files_with('"pin":4821')
+    write(Path(), "build/thingd-2.0")
+    monkeypatch.setenv("ONETHRONE_SECRET_PRIVATE_KEY", "my key")
+    plan = plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", "--set", "password=mine", "--set", "pin=77")
+    assert all(text in what_hosts_get(plan) for text in ("thingd mine 77", "my key", f"{Path.cwd()}/build/thingd-2.0"))
+
+
+def test_the_command_that_starts_an_attached_server_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    run = unpack("attached")
+    plan = run / "plan.toml"
+    plan.write_text(re.sub(r'(?m)^start = "', f'start = "PASSWORD={SECRET} ', plan.read_text()))
+    assert SECRET in plan.read_text()
+    sent(run, monkeypatch)
+    assert not files_with(SECRET)
+    Path("config").touch()
+    options = ("--set", "password=mine", "-F", "config", "--yes-i-own-these-hosts")
+    assert "PASSWORD=mine " in plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", *options).attach.start
+
+
+def test_the_key_of_a_store_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("store.toml").write_text(f"{PATTERNS}start = 'stored'\nports = [1]\nfiles.key.from = 'server.key'")
+    sent(failed({"store": "store.toml", "candidate": "true", "lease_time_s": 3}), monkeypatch)
+    assert not files_with(SECRET)
+    write(Path(), "server.key")
+    plan = plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", "--upload", "server.key")
+    assert KEY_LINE in what_hosts_get(plan)
+
+
 @pytest.mark.parametrize("setting", ["api_key=mine", "flags=--api-key=mine"])
 def test_a_setting_of_a_built_in_system_comes_back(setting: str, monkeypatch: pytest.MonkeyPatch) -> None:
     sent(failed({"system": "etcd", "settings": {"flags": [f"--api-key={SECRET}"]}}), monkeypatch)
