@@ -184,10 +184,10 @@ class Inputs:
         for name, source in _entries(placeholders.with_settings(document, settings), "files", "from"):
             copy, item = sources.copy_path(path, source), None
             if copy not in self._names:
-                item = self._file_item(sources.origin(path) / source, source)
+                item = self._file_item(self._original_folder(path) / source, source)
             elif _is_secret_copy(copy, source, name):
                 self.dropped.add(self._names[copy])
-                item = self._file_item(sources.origin(path) / source, source, copy)
+                item = self._file_item(self._original_folder(path) / source, source, copy)
             if item:
                 document["files"][name] = {"from": item.marker}
 
@@ -202,12 +202,20 @@ class Inputs:
                 source = templates.get(name, chosen)
                 if key == "image" and not programs.is_archive(source):
                     continue
-                item = self._file_item(sources.origin(path) / os.path.expanduser(source), source)
+                item = self._file_item(self._original_folder(path) / os.path.expanduser(source), source)
                 is_setting = re.fullmatch(r"\{\w+\}", str(document["programs"][name].get(key)))
                 if is_setting and path in self._systems:
                     self._local_paths[chosen] = item
                 else:
                     document["programs"][name] = unversioned["programs"].get(name, {}) | {key: item.marker}
+
+    def _original_folder(self, system: Path) -> Path:
+        """The folder from which a system file names its files.  The copy for the test has the same one as the run's."""
+        if system.is_relative_to(self._systems[-1].parent) and len(self._systems) > 1:
+            system = self._systems[0].parent / system.relative_to(self._systems[-1].parent)
+        folder = sources.origin(system)
+        is_noted = folder != system.parent
+        return folder if is_noted else originals.noted_folder(system) or folder
 
     def _settings_for(self, path: Path) -> dict[str, Any]:
         """The plan's settings, or for a store those with which the system file names it."""

@@ -334,6 +334,7 @@ onethrone.run = lambda **options: pytest.fail(plan_of(options, contextlib.ExitSt
 
 @pytest.mark.slow
 def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("thing.toml").write_text(re.sub("programs.*", "", THING))  # then no copy has a note of the sender's folder
     plan = plan_file.load(failed(OPTIONS) / "plan.toml")
     shutil.copytree(Path(plan.system).parent, "small/runs/1/now")
     schedule = written_schedule.complete([{"kind": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
@@ -343,7 +344,8 @@ def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPa
         "unique-leader", "", 3, 1, 1, [], "runs/1/now", 1, 1, 3, 3, 3, 1.0, whole=True, cases=cases
     )
     shrink_file.save(search, Path("small"))
-    sent(Path("small"), monkeypatch)
+    key = Path("server.key").resolve()
+    assert re.findall(r"include (\S*server.key);", sent(Path("small"), monkeypatch)) == [str(key)]
     assert not files_with(SECRET)
     onethrone("check", "sent.zip").expect(1)
     Path("plug_in.py").write_text(PRINTS_THE_PLAN)
