@@ -283,6 +283,8 @@ class RunOp(msgspec.Struct):
     """How clients read, in the system's own words, such as "serializable"; for messages."""
     heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")
     """The run gives up on a host that has been silent for twice this time."""
+    start_timeout_s: Bound | None = None
+    """The longest that the run waits for its servers and services to start.  The checkers do not use it."""
     complete_reports: bool | None = None
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     stated_binding_reports: bool | None = msgspec.field(default=None, name="binding_reports")

@@ -42,6 +42,7 @@ from onethrone.harness.runs.options import (
     source_plan,
     trust_of,
     with_consent,
+    with_start_timeout,
     within_limits,
 )
 from onethrone.harness.systems import registry
@@ -71,7 +72,7 @@ RUNS, RUNS_MAX = 3, 1000
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
-@flags("hosts", *SAFETY, system="The system under test. Default: the one in RUN's plan.", **SUPPLIES)
+@flags("hosts", "start_timeout_s", *SAFETY, system="The system under test. Default: the one in RUN's plan.", **SUPPLIES)
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print bisect.json and its folder.")
@@ -101,11 +102,13 @@ def bisect(
     """
     if resume:
         fixed = {"versions": versions, "install": install, "promise": promise}
-        fixed |= {keyword: str(value) for keyword, value in options.items() if keyword not in SAFETY}
+        may_change = (*SAFETY, "start_timeout_s")
+        fixed |= {keyword: str(value) for keyword, value in options.items() if keyword not in may_change}
         if conflicts := [Option(keyword) for keyword, value in fixed.items() if value]:
             raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
         path = (run or results / NAME / "latest").resolve()
         plan, bisection = _load(path, options)
+        plan = with_start_timeout(plan, options)
         bisection.runs_per_release = runs or bisection.runs_per_release
         run_folder = folders.reopen(path)
     else:
@@ -113,7 +116,7 @@ def bisect(
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
         plan, bisection = _new_bisection(folders.resolve(run), versions, install, promise, options)
         bisection.runs_per_release = runs or RUNS
-        plan = within_limits(with_consent(plan, options), options)
+        plan = within_limits(with_consent(with_start_timeout(plan, options), options), options)
         run_folder = _create_folder(plan, bisection, results)
     _search(run_folder, plan, bisection, jobs, quiet, options)
     return _print(run_folder, bisection, as_json)

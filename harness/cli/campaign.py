@@ -10,8 +10,9 @@ import shlex
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import click
 import msgspec
@@ -49,13 +50,14 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option, trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
 from onethrone.harness.plan.file import own_copy
-from onethrone.harness.plan.options import OPTIONS, Options
+from onethrone.harness.plan.options import OPTIONS, Options, TimePlan
 from onethrone.harness.plan.schema import Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.options import limits_of
 from onethrone.harness.systems import registry
 from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.storm import MIN_DURATION_S
 
 DEFAULT = Path("campaign.toml")
 _BOUNDS = ("max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
@@ -106,6 +108,7 @@ class _Options:
         hosts: Document = {"ensembles": list(self.hosts), "ssh_config": str(self.of_run.get("ssh_config", ""))}
         hosts |= {} if self.resume else {"jobs": self.jobs}
         time = {"limit_s": self.of_run.get("time_limit_s"), "speedup": self.of_run.get("speedup")}
+        time["start_timeout_s"] = self.of_run.get("start_timeout_s")
         keys = {
             "seed": self.of_run.get("seed"),
             "length": self.length_s and durations.notation(self.length_s),
@@ -143,6 +146,7 @@ class _Options:
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Also make labs on the workers of this Dask cluster.")
 @flags(
     "ssh_config",
+    "start_timeout_s",
     *SAFETY,
     *_BOUNDS,
     time_limit_s="Length of each run on hosts. Default: 120 s, or longer if the system's bounds need it.",
@@ -326,13 +330,24 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 def _new_plan(options: _Options) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     if options.systems:
-        systems = tuple(described_system(system, options.changes) for system in options.systems)
+        systems = tuple(_described(options, system, TimePlan()) for system in options.systems)
         options = dataclasses.replace(options, systems=systems)
         return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.of_run)
     if options.path is None and not DEFAULT.exists():
         raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)
     trusted = trust.Trust("trust" in options.of_run)
-    return plans.load(options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=described_system)
+    return plans.load(
+        options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=partial(_described, options)
+    )
+
+
+def _described(options: _Options, system: str, time: TimePlan) -> str:
+    """The system, after its first boot if it is a Compose file.  `time` is that of the campaign's plan."""
+    if options.length_s and options.length_s < MIN_DURATION_S and registry.is_compose(system):
+        raise UsageError(f"--for {durations.text(options.length_s)} is too short for a single run", remedy="Try 10m.")
+    from_plan = {"start_timeout_s": time.boot_limit_s, "time_limit_s": time.limit_s}
+    of_run = {keyword: value for keyword, value in options.of_run.items() if keyword != "speedup"}  # only some runs
+    return described_system(system, cast(Options, from_plan | of_run))
 
 
 def _document(options: _Options) -> Document:

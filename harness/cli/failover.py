@@ -90,6 +90,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
 @flags(
     "ssh_config",
     "ssh",
+    "start_timeout_s",
     *SAFETY,
     hosts="Create N throwaway hosts, or use existing hosts. Default: lab:3, or a store and three candidates.",
 )
@@ -136,11 +137,12 @@ def failover(
     before = _baseline(baseline) if baseline is not None else None
     given = str(options.get("system", ""))
     given = ",".join(dict.fromkeys(map(str, system_option.ensembles(given)))) if given else ""
-    options = with_system(options | {"system": given} if given else options)
+    if folder is not None and not resume:
+        raise UsageError(f"{folder}: a folder is given without --resume")
+    _refuse_unknown_faults(faults or "", budget_s)
+    options = with_system(options | {"system": given} if given else options, boots=not resume)
     if resume:
         path, plan = _resumed(folder, results, options, faults, rounds, budget_s)
-    elif folder is not None:
-        raise UsageError(f"{folder}: a folder is given without --resume")
     else:
         plan = _from_options(options, given, faults, rounds, budget_s)
     plan = _with_each_run(plan, lambda run: overridden(run, options))
@@ -156,6 +158,15 @@ def failover(
         result = Measurement(series, plan, progress, before).run()
     _print(result, run_folder.path, as_json)
     return exit_codes.of(result.valid)
+
+
+def _refuse_unknown_faults(faults: str, budget_s: float | None) -> None:
+    """Raises UsageError.  This needs no system, so it comes before the first boot of a Compose file."""
+    from onethrone.harness.experiments.failover.schedules import check_names, fault_names
+    from onethrone.harness.experiments.failover.tolerance import SIZED
+
+    names = fault_names(faults.split(",")) if faults else ()
+    check_names([name for name in names if not (budget_s and name in SIZED)])
 
 
 def _baseline(path: Path) -> Baseline:

@@ -265,13 +265,13 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
     system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))
     for notice in () if ctx.params.get("quiet") else notices:
         click.echo(f"onethrone: {notice}", err=True)
-    system = described_system(system, list(options.get("settings", ())), boots=boots)
+    system = described_system(system, options, boots=boots)
     used = set(candidate_options.KEYWORDS) - ({"upload"} if candidate_options.supplies_a_pack(options) else set())
     others = {keyword: value for keyword, value in options.items() if keyword not in used}
     return typing.cast(Options, others | ({"system": system} if system else {}))
 
 
-def described_system(system: str, changes: Sequence[str] = (), *, boots: bool = True) -> str:
+def described_system(system: str, options: Options, *, boots: bool = True) -> str:
     """`harness.runs.options.described`, for as long as the command lasts.  A dry run boots nothing."""
     from onethrone.harness.runs.options import described
 
@@ -279,7 +279,9 @@ def described_system(system: str, changes: Sequence[str] = (), *, boots: bool = 
     display = progress.Progress(quiet=bool(ctx.params.get("quiet")))
     display.hold_clock()
     dry_run = ctx.params.get("dry_run") or not boots
-    return described(system, ctx.with_resource(ExitStack()), display, changes=changes, dry_run=dry_run)
+    if results := ctx.params.get("results"):  # most commands take it apart from the other options
+        options = options | {"results": results}
+    return described(system, options, ctx.with_resource(ExitStack()), display, dry_run=dry_run)
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")

@@ -49,6 +49,7 @@ from onethrone.harness.runs.options import (
     limits_of,
     schedule_file,
     with_consent,
+    with_start_timeout,
     within_limits,
 )
 from onethrone.nemesis import schedule as schedules
@@ -110,7 +111,7 @@ class _Options:
     default=1,
     help="On hosts: keep a schedule if this many of its tries fail.",
 )
-@flags(*SAFETY, **SUPPLIES)
+@flags("start_timeout_s", *SAFETY, **SUPPLIES)
 @RESULTS
 @JSON
 @QUIET
@@ -192,7 +193,7 @@ def _check_run(options: _Options) -> Plan | None:
         return None
     if options.bug is not None:
         raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
-    return with_consent(plan, options.of_run)
+    return with_consent(with_start_timeout(plan, options.of_run), options.of_run)
 
 
 def _in_simulator(options: _Options, folder: Path) -> int:

@@ -119,6 +119,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     "ssh",
     "yes_i_own_these_hosts",
     "settings",
+    "start_timeout_s",
     *candidate_options.KEYWORDS,
     hosts="Try the system in a short run on these hosts.",
     kinds="Inject only these of the faults kill, partition, step-down and replace-member.",
@@ -179,6 +180,8 @@ def check(
         plan = checks.check(overridden(plan, options), "")
         plan = with_consent(plan.replace(name=f"{system_of(plan).profile().name}-check"), options)
         on_hosts = shlex.join(["--hosts", hosts, *(["-F", plan.hosts.ssh_config] if plan.hosts.ssh_config else [])])
+        if timeout_s := plan.time.boot_limit_s:
+            on_hosts += f" --start-timeout {timeout_s:g}"
         return _check_on_hosts(plan, results, described, on_hosts, as_json, quiet)
     if log_paths or poll:
         result = _check_logs(plan, log_paths, poll, server, addresses)

@@ -29,6 +29,8 @@ from onethrone.nemesis import SEED_MAX
 
 DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S
+START_S = 60.0
+"""The least time that each step of a boot gets by default."""
 MAX_WORKERS = 16
 MAX_RATE_PER_S = 1000.0
 
@@ -69,12 +71,26 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
     """The time from the first leader to the end of full recovery.  Default: the system's."""
-    start_s: UpToADay = 60.0
-    """The deadline for the servers to start and elect a leader."""
+    start_timeout_s: UpToADay | None = None
+    """How long servers may take to start and elect a leader.  Default: what their health checks allow, or 60 s."""
+    start_s: UpToADay | None = None
+    """The former name of `start_timeout_s`.  Its old default of 60 counts as not set."""
     collect_s: UpToADay = 60.0
     """The deadline for final reads, stopping, and fetching files."""
     speedup: Speedup = 1.0
     """Divides the system's timeouts (`harness.plan.speedup`)."""
+
+    @property
+    def boot_limit_s(self) -> float | None:
+        """The user's timeout for a boot, under either name; None if there is none."""
+        if self.start_timeout_s or self.start_s == START_S:  # version 0.5 wrote its default into every plan
+            return self.start_timeout_s
+        return self.start_s
+
+    @property
+    def request_s(self) -> float:
+        """The timeout of each request that prepares a host.  A machine on which servers boot slowly is slow at that."""
+        return max(START_S, self.boot_limit_s or 0.0)
 
 
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -230,6 +246,16 @@ class RunOptions(TypedDict, total=False):
             "A system whose timeouts need more than an hour has no default.",
             "60s",
             key="time.limit_s",
+        ),
+    ]
+    start_timeout_s: Annotated[
+        float,
+        Meta(ge=1, le=DAY_S),
+        Flag(
+            "How long servers may take to start and elect their first leader, and to restart after a fault. Default: "
+            "as long as their health checks allow, and at least 60 s.",
+            "5m",
+            key="time.start_timeout_s",
         ),
     ]
     speedup: Annotated[

@@ -117,7 +117,15 @@ def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble
     if nodes is None:
         nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(all_hosts(plan), 1)}
     ensemble, spares = plan.ensemble, spares_of(plan.hosts)
-    return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug, spares=spares)
+    return Ensemble(
+        nodes,
+        ensemble.observers,
+        ensemble.groups,
+        ensemble.weights,
+        ensemble.bug,
+        spares=spares,
+        start_timeout_s=plan.time.boot_limit_s or 0.0,
+    )
 
 
 def own_settings(plan: Plan) -> SystemSettings:

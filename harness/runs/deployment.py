@@ -18,13 +18,14 @@ import contextlib
 import itertools
 import json
 import logging
+import math
 import shlex
 import time
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from onethrone.checker.schema import Members, RunOp
-from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, masking
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, Message, masking
 from onethrone.harness.hosts import leftovers, reboots
 from onethrone.harness.hosts.injector_client import ARCHIVE, Line
 from onethrone.harness.hosts.injectors import Injectors
@@ -34,7 +35,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.faults.fault_router import FaultRouter
-from onethrone.harness.runs.servers import names
+from onethrone.harness.runs.servers import boot_timeout, names
 from onethrone.harness.runs.servers.installation import Installation
 from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, Intake
 from onethrone.harness.runs.servers.own_errors import OwnErrors
@@ -108,9 +109,10 @@ class Deployment:
         self._store = StoreLeader(host for host in run.deciders if has_store and host in run.services)
         self.files = ServerFiles(cluster, installation, self._injectors, self.intake, monitor)
         checked = [host for host, release in installation.release_on.items() if installation.health(host, release)]
-        self.order = StartOrder(installation.specs, cluster.services, checked, monitor, self.files.output)
+        timeout = boot_timeout.of_run(plan, system, cluster)
+        self.order = StartOrder(installation.specs, cluster.services, checked, monitor, self.files.printed, timeout)
         self.faults = FaultRouter(
-            plan, cluster, system, installation, self._injectors, self.intake, monitor, self._reboot
+            plan, cluster, system, installation, self._injectors, self.intake, monitor, self._reboot, timeout.restart_s
         )
         self.own_errors = OwnErrors(cluster, directory, self._injectors, monitor)
         self._init_output = b""
@@ -191,14 +193,14 @@ class Deployment:
     def start_servers(self, deadline_s: float) -> None:
         """Put all files on the hosts, and start servers and services in their order.  Candidates and spares wait.
 
-        Raises HostError and SetupFailed.
+        `deadline_s` is for each request to a host.  Raises HostError and SetupFailed.
         """
         self.installation.unstarted.update(self.installation.specs)
         self._cluster.on_each_host(self.installation.upload_files)
         self._stream_logs()
         self._define(self._resting, deadline_s)
         hosts = [host for host in self.installation.specs if host not in (*self._candidates, *self._resting)]
-        self.order.start(hosts, lambda ready: self._start(ready, deadline_s), deadline_s)
+        self.order.start(hosts, lambda ready: self._start(ready, deadline_s))
         self._status_poller.start()
 
     def start_candidates(self, deadline_s: float) -> None:
@@ -280,31 +282,35 @@ class Deployment:
             path = self.installation.specs[host].parser().path
             self._injectors[host].tail(STORE_LOG, f"{self.installation.directory}/{path}")
 
-    def init(self, within_s: float) -> None:
+    def init(self) -> None:
         """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
         members = {
             host: server for host, server in self.installation.servers.items() if self._monitor.members.is_member(host)
         }
+        within_s = float(math.ceil(self.order.time_left_s(time.monotonic())))
+        if any(map(self.order.is_gone, members)) and not self.installation.unstarted.isdisjoint(members):
+            return  # the others will never start, and the caller reports the exit
         commands = {host: server.init(within_s) for host, server in members.items() if server.init}
         if any(commands.values()):
             self._monitor.log("initializing the cluster")
         for round_ in itertools.zip_longest(*commands.values()):
             for host, argv in zip(commands, round_, strict=True):
                 if argv:
-                    self._init_output = self._run_init_command(host, argv, self._init_output, within_s + INIT_GRACE_S)
+                    self._init_output = self._run_init_command(host, argv, self._init_output, within_s)
 
-    def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, deadline_s: float) -> bytes:
-        remote = self._cluster.remotes[host]
+    def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, within_s: float) -> bytes:
+        remote, deadline_s = self._cluster.remotes[host], within_s + INIT_GRACE_S
         command = self._cluster.privilege[host] + remote.limited(
             deadline_s, *self.installation.with_programs(host, argv)
         )
         result = remote.run(command, deadline_s=deadline_s + 3, input=stdin, check=False)
         if result.status != 0:
             why = " ".join(result.stderr[-QUOTED_BYTES:].decode(errors="replace").split())
+            why = why or f"a command that initializes the cluster failed with exit code {result.status}"
+            advice = "" if self.order.is_gone(host) else Message(" ", boot_timeout.more_time(within_s))
             raise HarnessError(
-                f"{host}: {why or f'a command that initializes the cluster failed with exit code {result.status}'}",
-                remedy="No fault was injected. Look at the command and at the servers' logs. "
-                "If it only needs more time, raise [time] start_s.",
+                "\n  ".join([f"{host}: {why}", *self.order.quote_errors(self.installation.servers)]),
+                remedy=Message("No fault was injected. Look at the command and at the servers' logs.", advice),
             )
         return result.stdout
 

@@ -1,6 +1,6 @@
 """Completes the description of a Compose file by booting its services once, without faults, in a lab of their own.
 
-    path = complete_file(Path("compose.yaml"), resources, progress)      # a temporary system file
+    path = complete_file(Path("compose.yaml"), resources, progress, [], options)      # a temporary system file
 
 The model.  We read the services' logs until a cluster has elected (`harness.systems.compose.recognition`), and then
 inspect its servers.  The result goes into an ordinary system file, which each run copies.  So a rerun, a pack or a
@@ -16,6 +16,9 @@ The rules:
     that did not succeed, the command ends with that job's output, since a cluster of ours would not be the user's.
 5.  If the likely members elect in a log that we do not know, or are built on a library without known timeouts, we put
     them through a `trial`, and write a system file for the user.  That is a guess, so the command ends there.
+6.  The boot has the same timeout as that of a run (`boot_timeout`).  Silence does not end it, since a server may boot
+    without a word.  It ends at once if a member has exited and nothing restarts it.
+7.  If it fails, the logs of all services are saved in `results/NAME-first-boot/`.
 """
 
 from __future__ import annotations
@@ -26,29 +29,34 @@ import hashlib
 import os
 import platform
 import shlex
+import shutil
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness import UsageError, masking
+from onethrone.harness import HarnessError, UsageError, joined, masking
 from onethrone.harness.common import files, signals, user_dirs
-from onethrone.harness.common.progress import LogFile, Progress
+from onethrone.harness.common.progress import LogFile, Progress, Work
 from onethrone.harness.plan import originals
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
+from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
+from onethrone.harness.results.best_effort import warn
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.runs import attach, programs
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.servers.boot_timeout import more_time
 from onethrone.harness.runs.servers.names import nodes_of
 from onethrone.harness.runs.trial import USUALLY_S, TrialRun
 from onethrone.harness.systems import notation
@@ -69,10 +77,8 @@ from onethrone.harness.systems.toml_system.in_force import Answer
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from onethrone.nemesis.formatting import join_names
 
-ELECTION_S = 75.0
-"""Maximum seconds to wait for a cluster of a known system."""
-QUIET_S = 30.0
-"""Seconds without a new line of any service after which we stop waiting."""
+JOB_FORMS_S = 75.0
+"""Seconds to wait for servers that are no cluster yet, if another service may make one."""
 LATE_S = 20.0
 """Maximum seconds to wait for the services that have shown no role and look like no member, once there is a leader."""
 FORMS_ITSELF_S = 30.0
@@ -87,6 +93,8 @@ PERIOD_S = 0.5
 """Seconds between two reads of the logs."""
 READ_BYTES_MAX = 1 << 20
 """Maximum number of bytes in one read."""
+NAME_MAX = 80
+"""Maximum number of characters of the system's name in the name of the folder for its logs."""
 REMEMBERED_MAX = 200
 """Maximum number of results in the cache."""
 
@@ -96,12 +104,29 @@ class _Remembered(msgspec.Struct, frozen=True):
     keys: Recognized
 
 
+class BootOptions(NamedTuple):
+    """What a command's options say about a first boot."""
+
+    start_timeout_s: float | None
+    results: Path
+    """The folder that holds all runs."""
+
+
 def complete_file(
-    path: Path, resources: ExitStack, progress: Progress, settings: Sequence[str] = (), *, dry_run: bool = False
+    path: Path,
+    resources: ExitStack,
+    progress: Progress,
+    settings: Sequence[str],
+    check_options: Callable[[Path], BootOptions] | None,
 ) -> Path:
     """A system file for this Compose file, or for this file that names one.  It lasts until `resources` is closed.
 
-    `settings` may change its variables.  Raises UsageError, and HarnessError if the lab fails.
+    Args:
+        settings: They may change its variables.
+        check_options: Called with a system file of guesses, before anything is fetched or booted.  It raises
+            UsageError if the command cannot work.  None makes this a dry run.
+
+    Raises UsageError, and HarnessError if the lab fails.
     """
     file, changed = schema.read(path), variables.project_with(path, settings)
     name = variables.label(file.name, changed)
@@ -112,14 +137,17 @@ def complete_file(
     members = compose.members_of(file, project)
     memory = _memory(file, project)
     remembered = files.read_record(memory, _Remembered)
-    if dry_run and remembered is None:
-        return source
+    if check_options is None:
+        return _written(source, name, remembered.keys, resources) if remembered else source
+    guessed = _written(source, name, None, resources)
+    options = check_options(guessed)
     with progress.as_current():
-        digests = [] if dry_run else _digests(project, members)
-    if remembered is None or not (dry_run or remembered.digests == digests):
+        digests = _digests(project, members)
+    if remembered is None or remembered.digests != digests:
         hosts = HostsPlan(make=f"lab:{len(members)}")
-        plan = Plan(name=file.name, system=str(_written(source, name, None, resources)), hosts=hosts)
-        keys, is_final = _boot(plan, file, project, path, progress)
+        plan = Plan(name=file.name, system=str(guessed), hosts=hosts)
+        plan = plan.with_key("time.start_timeout_s", options.start_timeout_s)
+        keys, is_final = _boot(plan, file, project, path, options.results, progress)
         remembered = _Remembered(digests, keys)
         if is_final:
             _remember(memory, remembered)
@@ -185,16 +213,18 @@ def _remember(memory: Path, remembered: _Remembered) -> None:
 # ---- the boot --------------------------------------------------------------------------------------------------------
 
 
-def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: Progress) -> tuple[Recognized, bool]:
+def _boot(
+    plan: Plan, file: SystemFile, project: Project, path: Path, results: Path, progress: Progress
+) -> tuple[Recognized, bool]:
     """What the services show, and whether it may be remembered (rule 2)."""
     progress.announce(f"booting the services of {Path(file.compose).name} once, to see what they are")
     named = [each for each in compose.formats() if file.system in ("", each.name)]
     formats = [each for each in compose.formats() if any(each is one or decides(each, one) for one in named)]
     logs = {name: ServiceLog(name, formats) for name in guess.in_order(project.services)}
     with (
-        progress.working("the first boot", at_most_s=ELECTION_S + plan.time.start_s),
+        progress.working("the first boot") as work,
+        _deployed(plan, results, work) as lab,
         document.blaming_old_releases(logs),
-        _deployed(plan, Progress(quiet=True)) as lab,
     ):
         if file.in_force.command and file.sources("leads"):
             return Recognized(list(file.members), file.system, _own_settings(lab, file, project, path)), True
@@ -205,7 +235,8 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
             _propose(lab, trial, time.monotonic() - began, logs, path, project, progress)
         failed = [name for name in logs if lab.has_failed(name)]
         completed = [name for name in logs if lab.is_gone(name) and name not in failed]
-        tier = document.checked_tier(file, path, logs, failed, project.services.values(), completed)
+        timeout = lab.describe_timeout()
+        tier = document.checked_tier(file, path, logs, failed, project.services.values(), completed, timeout)
         names = [log.name for log in (*tier.voters, *tier.observers)]
         keys = _recognized(lab, tier, logs, file, project)
         if keys.lacks_something:  # a server that has just joined may not have answered yet
@@ -254,10 +285,10 @@ def _propose(
     ports = knowledge.common_ports({name: one for name, one in servers.items() if isinstance(one, RunningServer)})
     with progress.working("killing and restarting each member", usually_s=USUALLY_S):
         run = TrialRun(trial, lab.cluster, lab.deployment, lambda host: lab.new_lines(trial.members[host].name))
-        run.run(patience_s=2 * boot_s)
-    document.propose(
-        trial, path, ports, project.copy.header.settings, has_reader=any(logs[name].role for name in names)
-    )
+        run.run(patience_s=2 * boot_s, restart_s=max(map(lab.deployment.order.uptime_s, trial.members)))
+    timeout, has_reader = lab.deployment.order.timeout, any(logs[name].role for name in names)
+    options = ["--start-timeout", f"{timeout.step_s:g}"] if timeout.is_from_user else []
+    document.propose(trial, path, ports, project.copy.header.settings, options, has_reader=has_reader)
 
 
 def _recognized(
@@ -306,10 +337,13 @@ def _one_shard(
 
 def _own_settings(lab: _Lab, file: SystemFile, project: Project, path: Path) -> AssumedTable:
     """Run the file's own `[in_force]` until it works: no log shows when its servers are up.  Raises UsageError."""
-    deadline = time.monotonic() + ELECTION_S
+    began_s, order = time.monotonic(), lab.deployment.order
     while (assumed := in_force.combined(file, lab.ask(file, file.members), lab.aliases(project))).no_bounds:
-        if time.monotonic() > deadline or any(map(lab.is_gone, file.members)):
-            raise UsageError(assumed.no_bounds, where=str(path), remedy="Correct the command under [in_force].")
+        _refuse_exited_members(lab, file, project)
+        if order.time_left_s(began_s) <= 0:
+            problem = "\n".join([assumed.no_bounds, *order.quote_errors(lab.hosts[name] for name in file.members)])
+            remedy = joined(" ", ["Correct the command under [in_force].", more_time(order.waited_s(began_s))])
+            raise UsageError(problem, where=str(path), remedy=remedy)
         time.sleep(AGAIN_S)
     return msgspec.structs.replace(assumed, unformed=False)
 
@@ -323,7 +357,7 @@ def _unformed(
         members = [project.services[name] for name in tier.members]
         others = [one for one in project.services.values() if one not in members and not lab.is_gone(one.name)]
         patience_s = FORMS_ITSELF_S if any(guess.may_form(one, members) for one in members) else 0.0
-        patience_s = ELECTION_S if any(guess.may_form(one, members) for one in others) else patience_s
+        patience_s = JOB_FORMS_S if any(guess.may_form(one, members) for one in others) else patience_s
         described = compose.described_by(file, tier.format.name)
         if described is None or at_s < patience_s or not _all_have_logged(tier, logs, project):
             continue
@@ -365,7 +399,11 @@ def _to_form(
             for line in lab.new_lines(name):
                 logs[name].feed(line)
         outcomes = {name: lab.deployment.order.outcome(lab.hosts[name]) for name in jobs}
-        raise document.setup_error(tier, path, outcomes, logs)
+        error = document.setup_error(tier, path, outcomes, logs)
+        if lab.timed_out_after_s:
+            remedy = joined("\n  ", [error.texts["remedy"], more_time(lab.timed_out_after_s)])
+            error = UsageError(error.texts["message"], where=error.texts["where"], remedy=remedy)
+        raise error
     keys, described = _recognized(lab, tier, logs, file, project), compose.described_by(file, tier.format.name)
     if keys.assumed.no_bounds or not (described and described.init):
         raise document.unformed_error(tier, path, keys.assumed.no_bounds)
@@ -380,7 +418,11 @@ class _Lab:
     deployment: Deployment
     hosts: Mapping[str, str]
     paths: Mapping[str, str]
+    work: Work
+    """It shows the user how much time is left."""
     offsets: dict[str, int] = dataclasses.field(default_factory=dict)
+    timed_out_after_s: float = 0.0
+    """How long we waited for an election, if that was in vain."""
 
     def new_lines(self, name: str) -> list[str]:
         """The whole lines that a service has logged since the last call.  Raises HostError."""
@@ -398,6 +440,14 @@ class _Lab:
     def has_failed(self, name: str) -> bool:
         host = self.hosts[name]
         return self.deployment.order.has_failed(host) or (host in self.cluster.servers and self.is_gone(name))
+
+    def describe_timeout(self) -> document.Timeout | None:
+        """What an error should say if no election came in time."""
+        if not self.timed_out_after_s:
+            return None
+        order = self.deployment.order
+        details = [*order.quote_errors(self.hosts.values()), *order.hints()]
+        return document.Timeout(self.timed_out_after_s, details, more_time(self.timed_out_after_s))
 
     def ask(self, described: SystemFile, members: Collection[str], deciders: Collection[str] = ()) -> dict[str, Answer]:
         """Run a file's `[in_force]` on the hosts of these members, and of the other services if it wants that."""
@@ -434,9 +484,9 @@ class _Lab:
 
 
 @contextlib.contextmanager
-def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
-    """All services, started as in a run.  Nothing that they report is kept."""
-    directory = f"{plan.hosts.directory}/first-boot"
+def _deployed(plan: Plan, results: Path, work: Work) -> Iterator[_Lab]:
+    """All services, started as in a run.  Their logs are saved in `results` only after an error."""
+    directory, progress = f"{plan.hosts.directory}/first-boot", Progress(quiet=True)
     with ExitStack() as stack:
         folder = stack.enter_context(files.temporary_folder())
         stack.enter_context(LogFile(folder / "controller.log"))  # or Python prints the warnings
@@ -452,12 +502,62 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         )
         monitor = ClusterMonitor(recorder, cluster.servers, (), progress)
         deployment = stack.enter_context(Deployment(plan, cluster, system, directory, run, monitor))
-        deployment.set_names(plan.time.start_s)
-        deployment.start_servers(plan.time.start_s)
-        deployment.init(plan.time.start_s)
         specs = {host: whole.server(host) for host in cluster.remotes}
         hosts = {spec.startup.name: host for host, spec in specs.items()}
-        yield _Lab(cluster, deployment, hosts, {name: specs[host].command.output for name, host in hosts.items()})
+        paths = {name: specs[host].command.output for name, host in hosts.items()}
+        lab, timeout = _Lab(cluster, deployment, hosts, paths, work), deployment.order.timeout
+        work.limit(max([timeout.step_s, *timeout.health_budgets_s.values()]))
+        try:
+            deployment.set_names(plan.time.request_s)
+            deployment.start_servers(plan.time.request_s)
+            deployment.init()
+            yield lab
+        except (UsageError, HarnessError, KeyboardInterrupt):
+            if (saved := _save_logs(lab, plan, folder / "controller.log", results)) is None:
+                raise
+            with folders.named_in_errors(saved):
+                raise
+
+
+def _save_logs(lab: _Lab, plan: Plan, controller_log: Path, results: Path) -> Path | None:
+    """Rule 7.  Returns the new folder, or None if it cannot be written, which must not hide why the boot failed."""
+    try:
+        folder = folders.create(results, f"{plan.name[:NAME_MAX]}-first-boot")
+        by_host = {host: folder.host(host) for host in lab.hosts.values()}
+        for problem in lab.deployment.files.collect(by_host, plan.time.collect_s):
+            warn(problem)
+        shutil.copyfile(controller_log, folder.log)
+        folder.link_by_name()
+    except (OSError, UsageError) as error:
+        warn(f"the logs of the first boot cannot be saved: {error}")
+        return None
+    return folder.path
+
+
+def _refuse_exited_members(lab: _Lab, file: SystemFile, project: Project) -> None:
+    """Rule 6.  Raises SetupFailed.
+
+    Unless the file names them, the members are only a guess.  So a failed service counts only if it is one of several
+    copies, and if they are the only copies in the file or at least half of them have failed.
+    """
+    order = lab.deployment.order
+    order.refuse_failed()
+    exited = [name for name in file.members if lab.is_gone(name)]
+    likely, groups = set(compose.members_of(file, project)), guess.replicas(project.services.values(), ())
+    for copies in [] if file.members else groups:
+        failed = [name for name in copies if order.has_crashed(lab.hosts[name])]
+        if likely.issuperset(copies) and (len(groups) == 1 or 2 * len(failed) >= len(copies)):
+            exited += failed
+    if exited:
+        raise order.exit_error(lab.hosts[exited[0]])
+
+
+def _read_logs(lab: _Lab, logs: Mapping[str, ServiceLog], project: Project, trial: Trial) -> None:
+    for log, lines in zip(logs.values(), signals.thread_map(lab.new_lines, logs), strict=True):
+        for line in lines:
+            log.feed(line)
+            if lab.hosts[log.name] in trial.members and (not log.role or project.services[log.name].built_from):
+                trial.feed(lab.hosts[log.name], line)
 
 
 def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project, trial: Trial) -> Tier | None:
@@ -465,25 +565,27 @@ def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project:
 
     Returns the servers that wait to be made a cluster, if that is why none has elected.
     """
-    began = last_line = asked = time.monotonic()
+    began = asked = up_since = time.monotonic()
+    order, recognized = lab.deployment.order, 0
     settled: float | None = None
     unknown: float | None = None
     while True:
         running = [log for log in logs.values() if not lab.is_gone(log.name)]
-        for log, lines in zip(logs.values(), signals.thread_map(lab.new_lines, logs), strict=True):
-            last_line = time.monotonic() if lines else last_line
-            for line in lines:
-                log.feed(line)
-                if lab.hosts[log.name] in trial.members and (not log.role or project.services[log.name].built_from):
-                    trial.feed(lab.hosts[log.name], line)
+        _read_logs(lab, logs, project, trial)
+        _refuse_exited_members(lab, file, project)
         now, tier = time.monotonic(), document.chosen_tier(file, logs, project.services.values())
-        missing = document.awaited(file, tier, logs, project.services.values()) if tier else []
+        booted = [name for name, log in logs.items() if log.lines and order.has_booted(lab.hosts[name])]
+        missing = document.awaited(file, tier, logs, project.services.values(), booted) if tier else []
         is_awaited = any(log.name in missing for log in running)
-        is_quiet = now - last_line > QUIET_S and not (is_awaited or _is_being_formed(lab, logs, project))
-        is_over = not running or now - began > ELECTION_S or is_quiet
+        if (count := sum(log.format is not None for log in logs.values())) > recognized:
+            up_since, recognized = now, count  # nothing could form a cluster of servers that were not up yet
+        lab.work.limit(left_s := order.time_left_s(began))
+        if left_s <= 0:
+            lab.timed_out_after_s = order.waited_s(began)
+        is_over = not running or lab.timed_out_after_s > 0
         is_time_to_ask = now - asked > ASK_PERIOD_S and not _is_being_formed(lab, logs, project)
         if (is_over or is_time_to_ask) and not (tier and tier.is_settled):
-            if waiting := _unformed(lab, logs, file, project, ELECTION_S if is_over else now - began):
+            if waiting := _unformed(lab, logs, file, project, JOB_FORMS_S if is_over else now - up_since):
                 return waiting
             asked = time.monotonic()
         is_unknown = trial.has_epochs or not any(logs[one.name].format for one in trial.members.values())

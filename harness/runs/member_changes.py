@@ -102,13 +102,19 @@ class _Step:
 
 
 class MemberChanges:
-    """Runs the procedures of one run, and passes all other requests to the deployment.  Thread-safe."""
+    """Runs the procedures of one run, and passes all other requests to the deployment.  Thread-safe.
 
-    def __init__(self, system: System, hosts: Sequence[str], deployment: Deployment, monitor: ClusterMonitor) -> None:
+    A new server gets at least `boot_s` to boot, whatever its profile says.
+    """
+
+    def __init__(
+        self, system: System, hosts: Sequence[str], deployment: Deployment, monitor: ClusterMonitor, boot_s: float = 0.0
+    ) -> None:
         self.cancelled = threading.Event()
         """A procedure ends early once this is set."""
         self._system = system
         self._timing = system.profile().timing
+        self._boot_s = max(self._timing.boot_bound_s, boot_s)
         self._first_host = hosts[0]
         self._deployment = deployment
         self._monitor = monitor
@@ -338,7 +344,7 @@ class MemberChanges:
 
     def _until_deadline(self) -> Iterator[None]:
         """Yields at once, and then every POLL_S until a step's deadline."""
-        left_s = self._timing.boot_bound_s + self._rules.settle_s + ELECTIONS * self._timing.detect_s
+        left_s = self._boot_s + self._rules.settle_s + ELECTIONS * self._timing.detect_s
         while left_s > 0 and not self.cancelled.is_set():
             began = time.monotonic()
             yield

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from os import PathLike
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
@@ -32,6 +32,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.progress import current as current_progress
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
+from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import (
     candidate_options,
     checks,
@@ -47,18 +48,21 @@ from onethrone.harness.plan import (
     written_schedule,
 )
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan.file import load
-from onethrone.harness.plan.hosts import on_hosts, spec_with_spares
-from onethrone.harness.plan.options import OPTIONS, Options, StrPath
+from onethrone.harness.plan.file import load, read
+from onethrone.harness.plan.hosts import HostsPlan, on_hosts, spec_with_spares
+from onethrone.harness.plan.options import OPTIONS, EnsemblePlan, Options, StrPath, TimePlan
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import mixed, notation, registry
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.faults import BACKENDS, KINDS
+from onethrone.nemesis.kinds.backends import RELEASES
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.storm import MIN_DURATION_S
 
 LAB_SIZE = 3
 """Number of hosts for a system without a lease, if neither the options nor a plan or a schedule say."""
@@ -79,7 +83,7 @@ def plan_of(
     """
     system, notices = candidate_options.system_for(options, resources)
     changes = _changes(options.get("settings") or ())
-    system = described(system, resources, changes=changes, dry_run=dry_run)
+    system = described(system, options, resources, dry_run=dry_run)
     source = _Source.of(options, system)
     hosts = source.hosts
     if not (hosts or source.plan_file):
@@ -91,7 +95,7 @@ def plan_of(
         changes = supplies.other_settings(changes, toml_document.read(source.plan_file, plans.Plan), own)
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
-    plan = _with_compose_file(plan, resources, changes, dry_run)
+    plan = _with_compose_file(plan, options, resources, dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _checked(with_settings(_with_service_names(plan), changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
@@ -110,17 +114,14 @@ def plan_of(
 
 
 def described(
-    system: str,
-    resources: ExitStack,
-    progress: Progress | None = None,
-    *,
-    changes: Sequence[str] = (),
-    dry_run: bool = False,
+    system: str, options: Options, resources: ExitStack, progress: Progress | None = None, *, dry_run: bool = False
 ) -> str:
     """A text for `--system`, with a complete system file in place of each Compose file (`first_boot`).
 
-    `changes` are the settings of `--set`.  Raises UsageError, and HarnessError if a first boot cannot be made.
+    The command's `options` are checked before anything boots.  Raises UsageError, and HarnessError if a first boot
+    cannot be made.
     """
+    display = progress or current_progress()
 
     def complete(one: notation.SystemSpec) -> str:
         if not registry.is_compose(one.name):
@@ -128,17 +129,95 @@ def described(
         from onethrone.harness.runs import first_boot  # it loads paramiko, which a shell's completion cannot wait for
 
         path = Path(registry.absolute(one.name, Path()))
-        settings = [*one.settings, *changes]
-        return str(first_boot.complete_file(path, resources, progress or current_progress(), settings, dry_run=dry_run))
+        settings = [*one.settings, *_changes(options.get("settings") or ())]
+
+        def check_options(guessed: Path) -> first_boot.BootOptions:
+            plan = _checked_before_boot(guessed, options)
+            if warning := _doubt_about_time_limit(plan):
+                display.announce(warning)
+            return first_boot.BootOptions(plan.time.boot_limit_s, results_of(options))
+
+        return str(first_boot.complete_file(path, resources, display, settings, None if dry_run else check_options))
 
     return notation.with_files_of(registry.compose_file_in(system), complete)
 
 
-def _with_compose_file(plan: plans.Plan, resources: ExitStack, changes: Sequence[str], dry_run: bool) -> plans.Plan:
+def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
+    """A provisional plan for a Compose file.  Raises UsageError for options that no first boot could make right.
+
+    The members and their timeouts are still a guess, so whatever depends on them is checked only after the boot.
+    """
+    source = _Source.of(options, _text(options.get("system")))
+    if not options.get("trust") and (error := untrusted(options)):
+        raise error
+    folders.check_writable(results_of(options))
+    plan = read(source.plan_file) if source.plan_file else plans.Plan()
+    lab = on_hosts(msgspec.structs.replace(plan.hosts, systems={}), provisioners.parse(default_hosts(str(guessed))))
+    plan = plan.replace(system=str(guessed), system_settings=None, hosts=lab, ensemble=EnsemblePlan())
+    has_schedule = options.get("schedule") is not None or bool(plan.nemesis.schedule)
+    if has_schedule:
+        plan = plan.with_key("nemesis.kinds", ())  # a plan's own kinds are only for drawing
+    plan = overridden(plan, cast(Options, {**options, "schedule": source.schedule}))
+    unknown_yet = {"never": (), "latency_s": None, "jitter_s": None}
+    plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **unknown_yet))
+    checks.check(plan, source.plan or "")
+    services = plans.hosts_of_services(plan)
+    possible_members = set(services.values())
+    spec = provisioners.parse(source.hosts or lab.make)
+    if not is_lab(spec) or len(spec.names) > len(possible_members):
+        checks.check(plan.replace(hosts=on_hosts(plan.hosts, spec)), "")
+    list(_load_custom_code(plan, source.plan_file))
+    if plan.nemesis.schedule:
+        written_schedule.load(Path(plan.nemesis.schedule), possible_members, plan.seed, services)
+    if not has_schedule:
+        _refuse_impossible_draw(plan, options)
+    return plan
+
+
+def _refuse_impossible_draw(plan: plans.Plan, options: Options) -> None:
+    """Raise UsageError if no schedule could be drawn, however short the servers' timeouts are."""
+    if options.get("repeat"):
+        raise _nothing_to_repeat()
+    if plan.time.limit_s and plan.time.limit_s < MIN_DURATION_S:
+        raise UsageError(
+            f"{plan.time.limit_s:g} s is too short: a run needs at least {MIN_DURATION_S:g} s, and more if its servers "
+            "have long timeouts",
+            where=Message(Option("time_limit_s"), " (in a plan, [time] limit_s)"),
+            remedy="Leave it out to get a length that suits your servers.",
+        )
+    system = plans.system_of(plan)
+    for kind in (KINDS[name] for name in plan.nemesis.kinds):
+        why = checks.why_fixed_members(plan, system) if kind.changes_members else ""
+        if RELEASES in kind.backends:
+            why = mixed.why_no_upgrade(system, plans.host_names(plan)[0])
+        if why:
+            raise UsageError(f"{kind.name}: {why}", remedy=Message("Leave it out of ", Option("kinds"), "."))
+
+
+def _doubt_about_time_limit(plan: plans.Plan) -> str:
+    """A warning if the time limit is too short for the default timeouts of a system that the Compose file mentions."""
+    from onethrone.harness.runs.scheduling import run_schedule
+    from onethrone.harness.systems.compose.system import mentioned_systems
+
+    for name in mentioned_systems(Path(plan.system)) if plan.time.limit_s and not plan.nemesis.schedule else ():
+        usual = plans.Plan(system=name, hosts=HostsPlan(make=f"lab:{LAB_SIZE}"), time=TimePlan(plan.time.limit_s))
+        try:
+            run_schedule.draw(usual, plans.system_of(usual), set(BACKENDS))
+        except UsageError as error:
+            return f"warning: with the default timeouts of {name}, {error.message}. Yours are known only after the boot"
+    return ""
+
+
+def _nothing_to_repeat() -> UsageError:
+    remedy = Message("Give a run with ", Option("schedule"), ".")
+    return UsageError("there is no schedule to repeat", where=Option("repeat"), remedy=remedy)
+
+
+def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack, dry_run: bool) -> plans.Plan:
     """A plan may name a Compose file, too, and then needs no hosts."""
     if not registry.is_compose(plan.system):
         return plan
-    system = described(plan.system, resources, changes=changes, dry_run=dry_run)
+    system = described(plan.system, options, resources, dry_run=dry_run)
     plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
     has_hosts = plan.hosts.make or plan.hosts.names or plan.hosts.simulated
     return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
@@ -155,6 +234,11 @@ def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
     for keyword, value in _with_keys(options).items():
         plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
     return plan.limited(limits_of(options))
+
+
+def with_start_timeout(plan: plans.Plan, options: Options) -> plans.Plan:
+    """A saved plan, with the options' timeout for a boot if they have one."""
+    return plan.with_key("time.start_timeout_s", options.get("start_timeout_s") or plan.time.start_timeout_s)
 
 
 def limits_of(options: Options) -> Limits:
@@ -279,11 +363,7 @@ def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> p
     if schedule or plan.nemesis.schedule:
         plan = plan.with_key("nemesis.kinds", ())  # a plan's own kinds are only for drawing
     elif options.get("repeat"):
-        raise UsageError(
-            "there is no schedule to repeat",
-            where=Option("repeat"),
-            remedy=Message("Give a run with ", Option("schedule"), "."),
-        )
+        raise _nothing_to_repeat()
     return overridden(plan, options | {"schedule": schedule} if schedule else options)
 
 

@@ -16,7 +16,7 @@ The rules:
 
 1.  Whatever happens, hosts are left as they were found, and what was recorded is judged: a run that was interrupted or
     failed half-way ends with a verdict on what there is (`unknown` at best), and a harness that failed says so.
-2.  Each wait has a bound: `start_s`, the schedule's own length and its conditions' bounds, `collect_s`.
+2.  Each wait has a bound: `boot_timeout`, the schedule's own length and its conditions' bounds, `collect_s`.
 3.  The verdict is made from the history file alone, by the very code of `onethrone check`.  Rule 1 has the last
     word where the failure came after the history was closed.
 4.  Servers without a common leader break `convergence`, unless their hosts kept them from electing one, at the start or
@@ -60,8 +60,10 @@ from onethrone.harness import (
     Message,
     Option,
     Spelling,
+    Text,
     UsageError,
     describe_unexpected,
+    joined,
 )
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
@@ -94,10 +96,11 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.harness.runs.servers import boot_timeout
 from onethrone.harness.runs.servers.intake import NoEpochs
 from onethrone.harness.runs.servers.names import nodes_of
 from onethrone.harness.runs.servers.releases import Release, Releases, check_claims
-from onethrone.harness.runs.servers.startup import SetupFailed
+from onethrone.harness.runs.servers.startup import RECHECK_S, SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts, printable
@@ -192,6 +195,8 @@ class RunOutcome:
         lines = [verdict]
         if self.interrupted:
             lines.insert(0, sentence(self.failure, ()))
+        elif isinstance(self.error, NoFirstLeader):
+            lines.insert(0, f"The cluster did not start: {self.failure}")
         elif self.failure:
             lines.insert(0, f"The harness failed: {self.failure}")
         return "\n".join(filter(None, [*lines, self.repair]))
@@ -425,6 +430,9 @@ class _Run:
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
         value |= self.describe_programs(cluster, upgrades)
         value |= self.about_draw
+        timeout = boot_timeout.of_run(self.plan, system, cluster)
+        value["start_timeout_s"] = timeout.total_s
+        value["bounds"]["boot_s"] = max(value["bounds"]["boot_s"], timeout.restart_s)
         if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
@@ -534,7 +542,12 @@ class Phases:
     """What went wrong with a workload that runs in a test's process."""
 
     def __post_init__(self) -> None:
-        self.changes = MemberChanges(self.system, self.names, self.deployment, self.monitor)
+        self.changes = MemberChanges(self.system, self.names, self.deployment, self.monitor, self.boot_s)
+
+    @property
+    def boot_s(self) -> float:
+        """How long a server may take to restart."""
+        return self.run_op.boot_ns / 1e9
 
     @property
     def servers(self) -> Sequence[str]:
@@ -552,9 +565,9 @@ class Phases:
             self.deployment.order.end_setup(self.recorder, self.run_op)
             self.let_replicas_settle()
             self.deployment.faults.sync_data(
-                list(filter(self.monitor.members.is_member, self.names)), self.plan.time.start_s
+                list(filter(self.monitor.members.is_member, self.names)), self.plan.time.request_s
             )
-            self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
+            self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.request_s, self.folder.path)
             if workload := self.register_workload() or (None if live else self.custom_workload(resources)):
                 self.deployment.faults.loads = Loads(workload)
                 workload.start()
@@ -588,7 +601,7 @@ class Phases:
             settle_s=self.plan.nemesis.settle_s,
             limits=run_schedule.limits_of(self.plan),
             detect_s=self.system.profile().timing.detect_s,
-            rejoin_s=self.plan.time.start_s,
+            rejoin_s=max(self.plan.time.request_s, self.boot_s),
             watch=watch,
             election=self.run_op.election,
             objection=lambda: self.rules.objection(self.deployment, self.monitor, self.folder.history),
@@ -668,11 +681,11 @@ class Phases:
         """Returns when the cluster has a leader.  Raises HarnessError and SetupFailed."""
         if self.deployment.order.has_setup:
             self.recorder.hold_reports()
-        self.deployment.set_names(self.plan.time.start_s)
-        self.deployment.faults.prepare_backends(self.plan.time.start_s)
-        self.deployment.faults.start_latency(self.plan.time.start_s)
-        self.deployment.start_servers(self.plan.time.start_s)
-        self.deployment.init(self.plan.time.start_s)
+        self.deployment.set_names(self.plan.time.request_s)
+        self.deployment.faults.prepare_backends(self.plan.time.request_s)
+        self.deployment.faults.start_latency(self.plan.time.request_s)
+        self.deployment.start_servers(self.plan.time.request_s)
+        self.deployment.init()
         if not self.servers:
             return
         self.progress.log(self.rules.describe_start())
@@ -688,13 +701,13 @@ class Phases:
         if hosts := self.cluster.hosts_with(DATA_COPY):
             times_s = copy_times(faults.faults) if isinstance(faults, Schedule) else [0.0]
             self.deployment.faults.copy_data(
-                set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.start_s
+                set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.request_s
             )
 
     @property
     def start_s(self) -> float:
-        """How long the servers may take to have a first leader."""
-        return self.rules.start_s(self.plan.time.start_s)
+        """The timeout of a step of the boot, unless a health check extends it."""
+        return self.deployment.order.timeout.step_s
 
     def wait_for_leader(self) -> None:
         """All servers must follow it only if the system claims `convergence`.  Raises HarnessError."""
@@ -735,16 +748,21 @@ class Phases:
     ) -> None:
         """Raises HarnessError if the condition does not hold for all servers in time, or if one has exited."""
         monitor, names, intake, order = self.monitor, self.servers, self.deployment.intake, self.deployment.order
-        reached = monitor.wait(
-            lambda _: condition(monitor, names) or bool(self.exited() or intake.refusal or order.failed()), self.start_s
-        )
+
+        def is_decided(_: ClusterMonitor) -> bool:
+            return condition(monitor, names) or bool(self.exited() or intake.refusal or order.failed())
+
+        began_s, reached = time.monotonic(), False
+        while not reached and (left_s := order.time_left_s(began_s)) > 0:
+            reached = monitor.wait(is_decided, min(left_s, RECHECK_S))
+        waited_s = order.waited_s(began_s)
         order.refuse_failed(no_leader=not reached)
         if intake.refusal:
             raise intake.refusal
         if self.exited():  # the others may be about to exit for the same reason
             monitor.wait(lambda _: monitor.processes.all_exited(names), EXIT_GRACE_S)
         if self.exited() or not reached:
-            self.fail_without_leader()
+            self.fail_without_leader(waited_s)
 
     def exited(self) -> list[str]:
         """The servers that are gone before the first fault.  An attached one may be restarted by its own service."""
@@ -752,23 +770,21 @@ class Phases:
         exited = [name for name in exited if not self.monitor.processes.last_stop(name).get("restarts")]
         return exited if len(exited) == len(self.servers) or not self.plan.attach.enabled else []
 
-    def fail_without_leader(self) -> NoReturn:
+    def fail_without_leader(self, waited_s: float) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
-        start_s, situation = self.start_s, self.monitor.describe(self.servers)
-        why = f"not every server follows one leader {start_s:g} s after the start"
-        remedy = f"Look at the servers' logs in {self.folder.path}; [time] start_s gives them longer."
+        situation, order = self.monitor.describe(self.servers), self.deployment.order
+        why = f"not every server follows one leader {waited_s:g} s after the start"
+        remedy: Text = Message(f"Look at the servers' logs in {self.folder.path}. ", boot_timeout.more_time(waited_s))
         if exited := self.exited():
             who = "every server" if len(exited) == len(self.servers) else join_names(exited)
             why = f"{who} ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
             if line := self.deployment.files.exit_reason(exited[0]):
-                remedy += f" The log of {exited[0]} says: {line}"
+                remedy = f"{remedy} The log of {exited[0]} says: {line}"
         self.refuse_unrunnable()
         unreadable, incomplete = self.unreadable_logs(), self.deployment.files.log_problems()
-        silent, hints = self.monitor.silent(self.servers), self.deployment.order.hints()
-        errors = sorted(self.deployment.intake.last_errors.items())
-        hints = [*(f"{host} has logged: {printable(line)[:300]}" for host, line in errors), *hints]
-        remedy += "".join(f"\n  {problem}" for problem in [*by_hosts(incomplete).splitlines(), *hints])
+        silent, hints = self.monitor.silent(self.servers), [*self.quote_errors(exited), *order.hints()]
+        remedy = joined("\n  ", [remedy, *by_hosts(incomplete).splitlines(), *hints])
         # The servers hold the ports that are to be tried.
         self.begin_shutdown()
         self.deployment.stop_servers(self.plan.time.collect_s)
@@ -791,13 +807,21 @@ class Phases:
         if unreadable:
             self.host_problems = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
             source = self.system.profile().reports_from or "what the plug-in reads"
-            raise UnreadableLog(
-                unreadable,
-                remedy=f"No fault was injected. Check {source}. "
-                f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
-                "[time] start_s." + "".join(f"\n  {hint}" for hint in hints),
-            )
+            advice: list[Text] = [
+                f"No fault was injected. The logs are in {self.folder.path}.",
+                Message(boot_timeout.more_time(waited_s), f" Otherwise, check {source}."),
+            ]
+            raise UnreadableLog(unreadable, remedy=joined("\n  ", [*advice, *hints]))
         raise NoFirstLeader(self.rules.describe_failed_start(f"{why}: {situation}"), remedy=remedy)
+
+    def quote_errors(self, exited: Sequence[str]) -> list[str]:
+        """The last errors of the servers, for a message.  If some have exited, the others' errors only follow."""
+        reported = sorted(self.deployment.intake.last_errors.items())
+        quotes = self.deployment.order.quote_errors(exited or self.servers)
+        for host, line in reported:
+            if not any(printable(line) in quote for quote in quotes):  # such as the failure of a poll
+                quotes.append(f"{host} logged: {printable(line)}")
+        return quotes
 
     def refuse_unrunnable(self) -> None:
         """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""

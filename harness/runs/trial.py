@@ -38,8 +38,12 @@ class TrialRun:
         self._failover_s = self._news_at = 0.0
         self._heard: set[str] = set()
 
-    def run(self, patience_s: float) -> None:
-        """`patience_s` is the least time to wait for a failover.  Raises HostError."""
+    def run(self, patience_s: float, restart_s: float) -> None:
+        """`patience_s` is the least time to wait for a failover, and `restart_s` how long the members took to boot.
+
+        Raises HostError.
+        """
+        self._slow_restart_s = restart_s if restart_s > SETTLE_MAX_S else 0.0
         self._patience_s = max(PATIENCE_S, patience_s)
         self._settle()
         spared = list(self._trial.members)
@@ -69,7 +73,10 @@ class TrialRun:
         self._trial.begin(Step("restart" if action == "kill" else "heal", member))
         self._heard.discard(member)
         self._send(resolved.undo(self._cluster.addresses))
-        self._settle(awaited=member if action == "kill" else "")
+        if action == "kill":  # a slow server may log its first line long before it is up
+            self._settle(at_least_s=self._slow_restart_s, awaited=member)
+        else:
+            self._settle()
 
     def _send(self, requests: dict[str, faults.Request]) -> None:
         for answer in self._deployment.faults.send_all(requests, REQUEST_S).values():

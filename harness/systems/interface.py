@@ -119,6 +119,7 @@ class Ensemble:
         joined: For each host whose server joins or has joined during the run, the members once it has.  The harness
             fills it in before it asks for that server's `ServerSpec` again.
         changes_members: Whether the run may change the members.  Some systems need a setting for that.
+        start_timeout_s: How long the user allows each server to start; 0 if the user has not said.
     """
 
     nodes: Mapping[str, Node]
@@ -132,6 +133,7 @@ class Ensemble:
     spares: Collection[str] = ()
     joined: dict[str, Members] = field(default_factory=dict, compare=False, repr=False)
     changes_members: bool = False
+    start_timeout_s: float = 0.0
 
     @property
     def initial_nodes(self) -> dict[str, Node]:

@@ -105,7 +105,11 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
 
 
 def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> None:
-    """Raises UsageError or HarnessError.  A broken promise is no error: the campaign will report it."""
+    """Raises UsageError or HarnessError unless the servers elect a leader.
+
+    Servers that never elect one may break a promise too, but every run of the campaign would end the same way.  A
+    promise that breaks in a cluster that does start is no error: the campaign will report it.
+    """
     hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
     run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
     no_faults = Schedule(
@@ -119,7 +123,7 @@ def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> N
     )
     with Series(folder, "check", Progress(quiet=True)) as series:
         record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
-    if record.failure and not record.broken:
+    if record.failure:
         lines = [record.failure, _last_logged_line(folder / record.run)]
         raise UsageError("\n".join(filter(None, lines)), remedy=record.remedy)
 

@@ -317,12 +317,13 @@ def load(
     *,
     resumed: Path | None = None,
     changes: Document | None = None,
-    describe: Callable[[str], str] = str,
+    describe: Callable[[str, TimePlan], str] = lambda system, time: system,
 ) -> CampaignPlan:
     """Read a plan in order to run it, with the keys of `changes` in place of its own, and check all of it.
 
-    `describe` replaces each system, such as a Compose file with its complete system file.  See `trust.admit` for the
-    other arguments.  Raises UsageError with everything that is wrong, one problem a line.
+    `describe` replaces each system, such as a Compose file with its complete system file.  It also gets the plan's
+    `[time]`.  See `trust.admit` for the other arguments.  Raises UsageError with everything that is wrong, one problem
+    a line.
     """
     remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
     parsed = toml_document.read(path, CampaignPlan, remedy)
@@ -332,7 +333,11 @@ def load(
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
-    toml_document.rename_systems(document, describe)
+    unreadable: list[Problem] = []
+    time = toml_document.decode(document, CampaignPlan, unreadable, as_data=True).time
+    if unreadable:  # this reports them with all other problems, before a Compose file is booted
+        from_document(document, path)
+    toml_document.rename_systems(document, lambda system: describe(system, time))
     return from_document(document, path, limit_is_option="limit_s" in (changes or {}).get("time", {}))
 
 

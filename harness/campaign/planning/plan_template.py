@@ -110,7 +110,7 @@ max_notification_interval_ms = 1000
 [time]                        # of a run on hosts
 # limit_s = 120.0             # warm-up, faults and recovery; by default 120, or what the system's bounds need
 # speedup = 10                # of each target's fast twin; 1: no twins; by default, what each system allows
-start_s = 60.0
+# start_timeout_s = 300.0     # for a slow boot; by default as long as health checks allow, and at least 60
 collect_s = 60.0
 
 [canary]                      # a planted bug; until it is detected, the verdict is unknown at best

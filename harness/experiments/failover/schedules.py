@@ -93,15 +93,21 @@ def fault_names(words: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(chain.from_iterable(names)))
 
 
-def check_faults(plan: Plan, names: Sequence[str]) -> None:
-    """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
-    profile = system_of(plan).profile()
+def check_names(names: Sequence[str]) -> None:
+    """Refuse faults that do not exist, or cannot be timed.  Raises UsageError."""
     for name in names:
         if name in SIZED and name not in faults():
             remedy = "Add --tolerance 10m to find out how much of it the system takes."
             raise UsageError(f"{name} has a size, so it has no one failover time", where="--faults", remedy=remedy)
         if name not in faults():
             raise UsageError(f"there is no {name!r}{did_you_mean(name, [*faults(), *SIZED])}", where="--faults")
+
+
+def check_faults(plan: Plan, names: Sequence[str]) -> None:
+    """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
+    check_names(names)
+    profile = system_of(plan).profile()
+    for name in names:
         for host in profile.candidates or host_names(plan):
             if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].kind):
                 raise UsageError(f"{name}: {reason}", where="--faults")

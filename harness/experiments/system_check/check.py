@@ -21,10 +21,12 @@ from onethrone.harness.experiments.system_check import smoke_run
 from onethrone.harness.experiments.system_check.candidates import check_candidates
 from onethrone.harness.experiments.system_check.findings import Finding, format_findings
 from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
+from onethrone.harness.plan.options import START_S
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results import log_index
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.servers.boot_timeout import declared_s, more_time
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, IncompleteLog
@@ -119,14 +121,15 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     if not smoke_run.began(ops):
         ran = all(op.value.get("asked") for op in ops if op.f == "stopped")  # else the patterns are not to blame
         ran = ran and not isinstance(outcome.error, IncompleteLog)
-        findings = [*_failed_start(outcome, ops, log_check, smoke_run.start_limit_s(plan)), *(findings if ran else ())]
+        start_s = smoke_run.start_limit_s(plan) or max(START_S, declared_s(system.profile()))
+        findings = [*_failed_start(outcome, ops, log_check, start_s), *(findings if ran else ())]
     elif outcome.failure:
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.headline))
     else:
         rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
         findings += smoke_run.check_clients(ops, smoke_run.last_members(ops)) if system.profile().clients else ()
         findings += smoke_run.check_commands(ops, system)
-        findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile())
+        findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile(), plan.time.boot_limit_s or 0.0)
         findings += smoke_run.check_promises(ops, outcome.verdict, explain.claim_needs(system))
         for key, loss in explain.unstated(system).items():
             findings.append(Finding("Reach", "note", "unstated", key, f"not in the file, so {loss}"))
@@ -149,7 +152,7 @@ def _failed_start(
     """Why the cluster did not start, and how the logs end that may show it."""
     exits = {str(op.process): op.value.get("code") for op in ops if op.f == "stopped" and not op.value.get("asked")}
     timed_out = not exits and any(op.f == "stopped" and op.time > start_s * 1e9 for op in ops)
-    remedy = "If the servers only need more time, raise boot_s." if timed_out else ""
+    remedy = str(more_time(start_s)) if timed_out else ""
     if isinstance(outcome.error, IncompleteLog):
         remedy = LOG_FILES_REMEDY
     if any(code in programs.UNRUNNABLE_CODES for code in exits.values()):

@@ -26,9 +26,10 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check.findings import Finding, Level
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.runs.scheduling.run_schedule import draw, run_op_value
+from onethrone.harness.runs.scheduling.run_schedule import draw
+from onethrone.harness.runs.servers.boot_timeout import declared_s
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, Fault
 from onethrone.nemesis.formatting import join_names
@@ -46,7 +47,7 @@ MARGIN = 2.0
 def run(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
     """Run the plan's system through the faults.  Raises UsageError as `execute` does."""
     check_default_run(plan)
-    time = msgspec.structs.replace(plan.time, start_s=start_limit_s(plan), collect_s=COLLECT_S)
+    time = msgspec.structs.replace(plan.time, start_timeout_s=start_limit_s(plan), collect_s=COLLECT_S)
     with temporary_folder() as folder:
         file = folder / "schedule.json"
         schedule_for(system_of(plan), host_names(plan), has_spares=not plan.hosts.names).save(file)
@@ -60,12 +61,16 @@ def check_default_run(plan: Plan) -> None:
     draw(plan, system_of(plan), set(BACKENDS))
 
 
-def start_limit_s(plan: Plan) -> float:
-    """How long to wait for a first leader: what the system says that it needs, and never longer than a run would."""
-    if system_of(plan).profile().lease:
-        return plan.time.start_s
-    bounds = run_op_value(plan, system_of(plan), ensemble_of(plan))["bounds"]
-    return min(plan.time.start_s, float(math.ceil(bounds["boot_s"] + bounds["convergence_s"])))
+def start_limit_s(plan: Plan) -> float | None:
+    """The timeout of the boot: the user's, or else what the system declares.  None stands for that of any run.
+
+    A check should fail quickly.  But with services or containers, health checks may allow more time.
+    """
+    system = system_of(plan)
+    profile, has_container = system.profile(), any(system.server(host).container for host in host_names(plan))
+    if plan.time.boot_limit_s or profile.lease or profile.services or has_container:
+        return plan.time.boot_limit_s
+    return declared_s(profile)
 
 
 def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = False) -> Schedule:
@@ -312,13 +317,15 @@ def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
 # ---- times -----------------------------------------------------------------------------------------------------------
 
 
-def check_times(ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile) -> Iterator[Finding]:
-    """The measured times, beside those that the system states."""
+def check_times(
+    ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile, start_timeout_s: float = 0.0
+) -> Iterator[Finding]:
+    """The measured times, beside those that the system states.  The user's `start_timeout_s` extends its `boot_s`."""
     for round_ in rounds:
         if round_.fault in (KILL, CUT) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
             yield _check_failover(round_, profile.timing.detect_s)
     if (boot_s := _boot_s(ops)) is not None:
-        yield against_bound("boot", boot_s, profile.timing.boot_bound_s, "boot_s")
+        yield against_bound("boot", boot_s, max(profile.timing.boot_bound_s, start_timeout_s), "boot_s")
     for result in verdict.results:
         if result.judged and (took_s := _measured_s(result)):
             yield against_bound(result.name, took_s, result.stats["bound_s"], "the bound")

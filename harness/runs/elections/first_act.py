@@ -18,6 +18,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.servers.boot_timeout import more_time
 from onethrone.harness.systems.interface import Profile
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 
@@ -60,7 +61,8 @@ class NoAct(UsageError):
 
 def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
     """Wait until a candidate acts, and the others have lined up.  `logs` is the run's folder.  Raises NoAct."""
-    hosts, started = list(profile.candidates), time.monotonic()
+    hosts, started, timeout = list(profile.candidates), time.monotonic(), deployment.order.timeout
+    timeout_s = timeout.step_s if timeout.is_from_user else profile.candidate_traits.first_act_s
 
     def keep_exiting() -> bool:
         unrunnable = all(monitor.processes.exit_code(host) in programs.UNRUNNABLE_CODES for host in hosts)
@@ -71,12 +73,12 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
 
     while not monitor.wait(lambda _: bool(monitor.acting()) or is_refused(monitor) or keep_exiting(), LOOK_EVERY_S):
         output = {host: deployment.files.output(host) for host in hosts}
-        is_late = time.monotonic() - started >= profile.candidate_traits.first_act_s
+        is_late = time.monotonic() - started >= timeout_s
         is_hopeless = (
             profile.candidate_traits.prints_acts and len(_near_misses(output)) == 1
         )  # if all do, it may be "waiting to ACT"
         if (is_late or is_hopeless) and not monitor.acting():
-            raise _silence(output, deployment.files.log_problems(), profile, logs)
+            raise _silence(output, deployment.files.log_problems(), profile, timeout_s, logs)
     if not (monitor.acting() or is_refused(monitor)):
         raise _exits({host: deployment.files.output(host) for host in hosts}, monitor, logs)
     least_s, most_s = LINE_UP_S
@@ -110,7 +112,7 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
 
 
 def _silence(
-    output: Mapping[str, Sequence[str]], log_problems: Mapping[str, str], profile: Profile, logs: str
+    output: Mapping[str, Sequence[str]], log_problems: Mapping[str, str], profile: Profile, timeout_s: float, logs: str
 ) -> NoAct:
     if profile.candidate_traits.prints_acts and (host := next(iter(_near_misses(output)), "")):
         remedy = (
@@ -119,7 +121,7 @@ def _silence(
         lines = list(filter(_resembles_act, output[host]))[-NEAR_MISSES:]
         return _error(f"no candidate acted: {host} prints lines that only resemble ACT", host, lines, remedy, logs)
     host = max(output, key=lambda name: len(output[name]))
-    problem = f"no candidate acted within {profile.candidate_traits.first_act_s:g} s"
+    problem = f"no candidate acted within {timeout_s:g} s"
     if profile.lease and profile.lease.probed:
         remedy = "The probe must exit with 0 on the host that acts."
     elif unread := {name: why for name, why in log_problems.items() if name in output}:
@@ -129,8 +131,7 @@ def _silence(
         remedy = f"{_CONTRACT}\n  It must flush each line. It finds the store's address in ONETHRONE_STORE."
     else:
         remedy = "[patterns] act must match a line that the leader prints again and again."
-    remedy += " If it only needs more time, set boot_s in a system file."
-    return _error(problem, host, output[host], remedy, logs)
+    return _error(problem, host, output[host], joined(" ", [remedy, more_time(timeout_s)]), logs)
 
 
 def _error(problem: str, host: str, lines: Sequence[str], remedy: Text, logs: str) -> NoAct:

@@ -99,9 +99,6 @@ class ElectionRules(Protocol):
     def describe_untried(self, drawn: Schedule) -> str:
         """Returns a line that names the faults which a default run has and this schedule lacks; "" if it has all."""
 
-    def start_s(self, planned_s: float) -> float:
-        """Returns the seconds that the servers get to elect their first leader, if the plan gives `planned_s`."""
-
     def describe_start(self) -> str:
         """Returns the line of progress for servers that have been started."""
 

@@ -91,11 +91,6 @@ class LeaseRules:
             "to try all, raise --time-limit, and check that --kinds, --never and --max-down allow them"
         )
 
-    def start_s(self, planned_s: float) -> float:
-        """The store gets at least its whole bound."""
-        claims, boot_s = self._profile.claims, self._profile.timing.boot_bound_s
-        return max([planned_s, *(boot_s + claim.bound_s for claim in claims if claim.promise == "convergence")])
-
     def describe_start(self) -> str:
         return f"waiting until {self._lease.store} serves"
 

@@ -91,9 +91,6 @@ class ServerRules:
             return ""
         return f"{DNS} alone shows little, since open connections go on; add kill or partition to --kinds"
 
-    def start_s(self, planned_s: float) -> float:
-        return planned_s
-
     def describe_start(self) -> str:
         return "servers are started; waiting for a first leader"
 

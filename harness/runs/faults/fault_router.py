@@ -36,7 +36,10 @@ ANSWER_S = 10.0
 
 
 class FaultRouter:
-    """Prepares the hosts for faults, and sends them.  `reboot(host, log_tails)` restarts a host after a power cut."""
+    """Prepares the hosts for faults, and sends them.
+
+    `reboot(host, log_tails)` restarts a host after a power cut.  A server gets at least `restart_s` to restart.
+    """
 
     def __init__(
         self,
@@ -48,6 +51,7 @@ class FaultRouter:
         intake: Intake,
         monitor: ClusterMonitor,
         reboot: Callable[[str, str], None],
+        restart_s: float,
     ) -> None:
         self._cluster = cluster
         self._installation = installation
@@ -61,7 +65,7 @@ class FaultRouter:
         )
         self.moves = Moves(cluster, injectors, installation.specs, installation.directory)
         self.loads: Loads | None = None
-        self.rejoin_checks = RejoinChecks(system.profile(), monitor, injectors.send_all, intake.fail)
+        self.rejoin_checks = RejoinChecks(system.profile(), monitor, injectors.send_all, intake.fail, restart_s)
 
     def prepare_backends(self, deadline_s: float) -> None:
         """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""

@@ -26,7 +26,10 @@ SERVE_S = 0.5
 
 
 class RejoinChecks:
-    """The open checks of a run, each with a thread.  `fail(host, problem)` makes the run incomplete."""
+    """The open checks of a run, each with a thread.  `fail(host, problem)` makes the run incomplete.
+
+    A server gets at least `restart_s` to boot, whatever its profile says.
+    """
 
     def __init__(
         self,
@@ -34,10 +37,11 @@ class RejoinChecks:
         monitor: ClusterMonitor,
         send_all: Callable[[Mapping[str, Request], float], Mapping[str, Answer]],
         fail: Callable[[str, str], None],
+        restart_s: float = 0.0,
     ) -> None:
         bounds_s = [claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
-        self._boot_s = profile.timing.boot_bound_s
-        self._patience_s = profile.timing.boot_bound_s + max(bounds_s, default=0.0)
+        self._boot_s = max(profile.timing.boot_bound_s, restart_s)
+        self._patience_s = self._boot_s + max(bounds_s, default=0.0)
         self._monitor = monitor
         self._send_all = send_all
         self._fail = fail

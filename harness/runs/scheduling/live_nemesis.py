@@ -118,7 +118,7 @@ class LiveNemesis(NemesisDriver):
             progress,
             limits=run_schedule.limits_of(plan),
             detect_s=live_faults.profile.timing.detect_s,
-            rejoin_s=plan.time.start_s,
+            rejoin_s=max(plan.time.request_s, live_faults.profile.timing.boot_bound_s),
             watch=watch,
             election=live_faults.profile.election,
         )

@@ -19,6 +19,7 @@ from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import Inspection
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 
 SAMPLED_BYTES = 64 << 10
 """How much of a log's end is searched for a sample line."""
@@ -51,8 +52,12 @@ class ServerFiles:
         return sample_line(self.output(host))
 
     def output(self, host: str) -> list[str]:
-        """The last lines that the host's program printed itself.  Raises HostError."""
+        """The last lines in which we look for the state of the host's program.  Raises HostError."""
         return list(filter(str.strip, map(self._installation.specs[host].unwrap, self._last_lines(host))))
+
+    def printed(self, host: str) -> list[str]:
+        """The last lines that the host's program printed, even if its state comes from a poll.  Raises HostError."""
+        return list(filter(str.strip, (line.partition(PREFIX)[0] for line in self._last_lines(host))))
 
     def log_problems(self) -> dict[str, str]:
         """By host, why its server's log is incomplete (`ServerSpec.check_log`).  A lost host has no entry."""
@@ -72,7 +77,7 @@ class ServerFiles:
 
     def exit_reason(self, host: str) -> str:
         """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""
-        lines = self._last_lines(host)
+        lines = self.printed(host)
         return next((printable(line) for line in lines if container_on_host.NOT_STARTED in line), exit_reason(lines))
 
     def _last_lines(self, host: str) -> list[str]:

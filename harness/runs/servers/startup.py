@@ -25,10 +25,11 @@ The rules:
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -36,13 +37,14 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RestartLoop, RunOp, ServiceEnd, Stopped
-from onethrone.harness import UsageError
-from onethrone.harness.common import signals
+from onethrone.harness import Text, UsageError, joined
+from onethrone.harness.plan.options import START_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder, Report
+from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time
 from onethrone.harness.systems.containers import Condition
 from onethrone.harness.systems.interface import ServerSpec
-from onethrone.harness.systems.logs.log_parsing import printable
+from onethrone.harness.systems.logs.log_parsing import last_errors, printable, without_numbers
 from onethrone.harness.systems.services import uses
 
 AWAITED: dict[Condition, str] = {
@@ -51,6 +53,8 @@ AWAITED: dict[Condition, str] = {
     "service_completed_successfully": "has completed",
 }
 QUOTED_LINES = 8
+RECHECK_S = 0.25
+"""Seconds between two looks at a timeout that may change.  A signal is handled then, too."""
 LOOP_RESTARTS = 3
 LOGGED_EXITS = 3
 """Maximum number of a service's exits that the user is shown while the run lasts."""
@@ -69,6 +73,8 @@ class _Progress:
     started: bool = False
     why_unstarted: str = ""
     """Why we have given up starting this service."""
+    started_at_s: float = 0.0
+    """When it was first started, by `time.monotonic`."""
     health: str = "starting"
     health_output: str = ""
     was_healthy: bool = False
@@ -100,6 +106,7 @@ class StartOrder:
         checked: Those that have a health check.
         monitor: The run's monitor.
         output: Returns the last lines that a host's program printed.
+        timeout: How long the boot may take.
     """
 
     def __init__(
@@ -109,7 +116,11 @@ class StartOrder:
         checked: Collection[str],
         monitor: ClusterMonitor,
         output: Callable[[str], Sequence[str]],
+        timeout: BootTimeout,
     ) -> None:
+        self.timeout = timeout
+        self._advanced_at_s = 0.0
+        """When a server or a service last started, became healthy or completed, by `time.monotonic`."""
         self._startups = {host: spec.startup for host, spec in specs.items()}
         self._specs = specs
         self._services = services
@@ -139,22 +150,54 @@ class StartOrder:
         ordered = any(startup.depends_on or startup.restart != "no" for startup in self._startups.values())
         return ordered or bool(self._services or self._checked)
 
+    # ---- the timeout -------------------------------------------------------------------------------------------------
+
+    def time_left_s(self, began_s: float) -> float:
+        """The seconds that remain for a step of the boot which began then, by `time.monotonic`.
+
+        This may grow while the boot makes progress (`boot_timeout`), so ask again when it has run out.
+        """
+        if self.timeout.is_from_user:
+            return began_s + self.timeout.step_s - time.monotonic()
+        deadline_s = max(began_s, self._advanced_at_s) + self.timeout.step_s
+        for host, budget_s in self.timeout.health_budgets_s.items():
+            progress = self._progress[host]
+            if progress.started and progress.health == "starting" and not (progress.was_healthy or progress.is_gone):
+                deadline_s = max(deadline_s, progress.started_at_s + budget_s)
+        return deadline_s - time.monotonic()
+
+    def waited_s(self, began_s: float) -> float:
+        """For messages: how long a step was given that began then, and has just timed out."""
+        if self.timeout.is_from_user:
+            return self.timeout.step_s
+        return max(self.timeout.step_s, math.floor(time.monotonic() - began_s))
+
+    def has_booted(self, host: str) -> bool:
+        """Whether its health check has passed.  Without one, and without a timeout from the user, a minute will do."""
+        if host in self._checked:
+            return self._progress[host].was_healthy
+        return not self.timeout.is_from_user and self.uptime_s(host) > START_S
+
+    def uptime_s(self, host: str) -> float:
+        """The longest that the host's program has run so far."""
+        return self._progress[host].longest_up()
+
     # ---- starting ----------------------------------------------------------------------------------------------------
 
-    def start(self, hosts: Sequence[str], start: Callable[[Sequence[str]], None], deadline_s: float) -> None:
+    def start(self, hosts: Sequence[str], start: Callable[[Sequence[str]], None]) -> None:
         """Call `start` for each host as soon as it may start.  Returns early if a server has exited permanently.
 
         Raises SetupFailed, and what `start` raises.
         """
         self._refuse_unchecked()
-        waiting, until, logged = list(hosts), time.monotonic() + deadline_s, set[str]()
+        waiting, began_s, logged = list(hosts), time.monotonic(), set[str]()
         while waiting:
-            self._await_news(waiting, until - time.monotonic())
+            self._await_news(waiting, began_s)
             self.refuse_failed()
             if any(self.is_gone(host) for host in hosts if host not in self._services):
                 return
             if not (ready := self._ready(waiting)):
-                waiting = self._give_up(waiting, deadline_s)
+                waiting = self._give_up(waiting, self.waited_s(began_s))
                 continue
             self._note_start(ready)
             start(ready)
@@ -173,9 +216,10 @@ class StartOrder:
             self._monitor.log(f"{why}; no server depends on it, so the run goes on without it")
         return [host for host in waiting if not self._progress[host].why_unstarted]
 
-    def _await_news(self, waiting: Sequence[str], deadline_s: float) -> None:
+    def _await_news(self, waiting: Sequence[str], began_s: float) -> None:
         with self._changed:
-            for slice_s in signals.slices(deadline_s):
+            while (left_s := self.time_left_s(began_s)) > 0:
+                slice_s = min(left_s, RECHECK_S)
                 if self._changed.wait_for(lambda: self._ready(waiting) or self._is_stuck(waiting), slice_s):
                     return
 
@@ -183,6 +227,7 @@ class StartOrder:
         with self._changed:
             for host in hosts:
                 self._progress[host].started, self._progress[host].up_since_s = True, time.monotonic()
+                self._progress[host].started_at_s = self._advanced_at_s = time.monotonic()
                 if host in self._services:
                     self._monitor.log(f"starting the service {self._progress[host].name}")
                 else:
@@ -203,6 +248,8 @@ class StartOrder:
     def _is_hopeless(self, host: str, condition: Condition) -> bool:
         progress = self._progress[host]
         is_unhealthy = condition == "service_healthy" and progress.health == "unhealthy"
+        if self.timeout.is_from_user:  # it may still become healthy, and the user has said how long to wait for that
+            is_unhealthy = False
         return progress.is_gone or is_unhealthy or bool(progress.why_unstarted)
 
     def _is_stuck(self, waiting: Sequence[str]) -> bool:
@@ -224,7 +271,16 @@ class StartOrder:
 
     def has_failed(self, host: str) -> bool:
         """Whether it is a service that has failed permanently."""
-        return host in self._services and self.is_gone(host) and not self._progress[host].completed
+        return host in self._services and self.has_crashed(host)
+
+    def has_crashed(self, host: str) -> bool:
+        """Whether its program has exited with an error, and nothing restarts it."""
+        return self.is_gone(host) and not self._progress[host].completed
+
+    def exit_error(self, host: str) -> SetupFailed:
+        """The error for a server that has exited before the first leader."""
+        problem = f"{self._label(host)} {self._last_exit(host).describe()} before there was a leader"
+        return self._error(host, problem, "Fix what its log reports.")
 
     def has_exited(self, host: str) -> bool:
         """Whether its program has ever exited by itself, even if its policy has restarted it."""
@@ -263,30 +319,51 @@ class StartOrder:
                     remedy="Give it a healthcheck, or depend on it with the condition service_started.",
                 )
 
-    def _why_waiting(self, waiting: Sequence[str], deadline_s: float) -> tuple[str, str, str]:
+    def _why_waiting(self, waiting: Sequence[str], deadline_s: float) -> tuple[str, str, Text]:
         """The host that is most to blame, the problem, and a remedy."""
         host, other, condition = max(
             self._unmet(waiting), key=lambda one: (self._is_hopeless(*one[1:]), self._progress[one[1]].started)
         )
-        progress, remedy = self._progress[other], "Look at its log."
+        progress = self._progress[other]
+        remedy: Text = "Look at its log."
         if progress.is_gone:
             outcome = f"it {self._last_exit(other).describe()}"
         elif progress.why_unstarted:
             outcome = "it never starts"
+        elif progress.exits >= LOOP_RESTARTS:  # more time would not help
+            outcome = f"it is in a restart loop: it has exited {progress.exits} times"
         elif self._is_hopeless(other, condition):
             outcome = "its health check has failed too often"
+            remedy = more_time(math.ceil(time.monotonic() - progress.started_at_s))
         else:
             outcome = f"that did not happen within {deadline_s:g} s"
-            remedy = "If it only needs more time, raise [time] start_s."
+            remedy = more_time(deadline_s)
         if condition == "service_healthy" and progress.health_output:
             outcome += f"; the check printed: {progress.health_output}"
         problem = f"{self._label(host)} waits until {self._label(other)} {AWAITED[condition]}, but {outcome}"
         return other, problem, remedy
 
-    def _error(self, host: str, problem: str, remedy: str) -> SetupFailed:
+    def _error(self, host: str, problem: str, remedy: Text) -> SetupFailed:
         lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
         quoted = f"\n  The last lines of {self._progress[host].name}:{lines}" if lines else ""
-        return SetupFailed(problem + quoted, remedy=f"No fault was injected. {remedy}")
+        errors = "".join(f"\n  {line}" for line in self.quote_errors([host, *self._not_up()]))
+        return SetupFailed(problem + quoted + errors, remedy=joined(" ", ["No fault was injected.", remedy]))
+
+    def _not_up(self) -> list[str]:
+        """The hosts whose programs have exited with an error, or have not passed their health checks."""
+        return [
+            host
+            for host, progress in self._progress.items()
+            if not progress.completed and (progress.exits or (host in self._checked and not progress.was_healthy))
+        ]
+
+    def quote_errors(self, hosts: Iterable[str]) -> list[str]:
+        """Lines for a message, with the last errors in these hosts' logs.  An error that several share appears once."""
+        quotes: dict[str, str] = {}
+        for host in dict.fromkeys(hosts):
+            for line in last_errors(self._output(host)) if self._progress[host].started else ():
+                quotes.setdefault(without_numbers(line), f"{self._progress[host].name} logged: {printable(line)}")
+        return list(quotes.values())
 
     def hints(self) -> list[str]:
         """What may explain that no first leader came."""
@@ -342,7 +419,7 @@ class StartOrder:
     def _on_health(self, host: str, status: str, output: str) -> None:
         progress = self._progress[host]
         if status == "healthy" and not progress.was_healthy:
-            progress.was_healthy = True
+            progress.was_healthy, self._advanced_at_s = True, time.monotonic()
             self._steps_ns.append(time.monotonic_ns())
             self._monitor.log(f"{self._label(host)} is healthy")
         progress.health, progress.health_output = status, output
@@ -351,7 +428,8 @@ class StartOrder:
         progress, succeeded = self._progress[host], (stopped.how, stopped.code) == ("exit", 0)
         progress.exits += 1
         progress.last_exit, progress.is_gone = stopped, not (stopped.restarts or stopped.permitted_by)
-        progress.completed |= succeeded
+        if succeeded and not progress.completed:
+            progress.completed, self._advanced_at_s = True, time.monotonic()
         if host not in self._services:
             return
         if succeeded and progress.is_gone:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 import tomli_w
 
-from onethrone.harness import UsageError
+from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.common.toml import Document
 from onethrone.harness.systems import notation, registry, running_releases
 from onethrone.harness.systems.attached import RunningServer
@@ -50,6 +50,16 @@ class Recognized(msgspec.Struct, frozen=True):
         """Whether other servers of this system could have had bounds or clients that these have not."""
         can_have = knowledge.of(self.system).inspect or knowledge.description(self.system)
         return bool(can_have and (self.assumed.no_bounds or self.assumed.no_clients))
+
+
+class Timeout(NamedTuple):
+    """A first boot that ended because its time was up."""
+
+    waited_s: float
+    details: Sequence[str]
+    """Lines about the services, such as their last errors."""
+    advice: Text
+    """How to allow more time."""
 
 
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Collection[Service] = ()) -> Tier | None:
@@ -87,15 +97,23 @@ def late_databases(
     return [name for name, log in logs.items() if not log.role and (log.format in databases or name in by_command)]
 
 
-def awaited(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> list[str]:
+def awaited(
+    file: SystemFile,
+    tier: Tier,
+    logs: Mapping[str, ServiceLog],
+    services: Collection[Service],
+    booted: Collection[str] = (),
+) -> list[str]:
     """The services without a role that may yet change the answer.
 
-    A database starts after its store, and Sentinels after their database.  So beside either, copies of a server count.
+    A database starts after its store, and Sentinels after their database.  So beside either, copies of a server count,
+    unless they have `booted` and their logs are of no known system.  Those are probably copies of an application.
     """
     names = [*missing_members(file, tier, logs, services), *late_databases(file, tier, logs, services), *tier.deciders]
     may_be_store = not file.members and any(recognition.decides(tier.format, each) for each in formats())
     if may_be_store or (recognition.decided_by(tier.format) and not tier.deciders):
-        names += [name for copies in guess.replicas(services, tier.members) for name in copies]
+        copies = [name for group in guess.replicas(services, tier.members) for name in group]
+        names += [name for name in copies if name not in booted or logs[name].format]
     return [name for name in names if not (logs[name].role or logs[name].is_no_voter)]
 
 
@@ -106,18 +124,19 @@ def checked_tier(
     exited: Sequence[str],
     services: Collection[Service] = (),
     completed: Collection[str] = (),
+    timeout: Timeout | None = None,
 ) -> Tier:
     """The tier to test, after a first boot in which some services `exited` with an error, and some `completed`.
 
     Raises UsageError.
     """
-    tier, boot = chosen_tier(file, logs, services), _FirstBoot(file, path, logs, exited, services)
+    tier, boot = chosen_tier(file, logs, services), _FirstBoot(file, path, logs, exited, services, timeout)
     if tier and not tier.format.standing_leader:
         raise boot.only_deciders(tier)
     if tier is None or len(tier.voters) < tier.members_min:
         raise boot.no_cluster(tier)
     boot.require_all_members(tier)
-    boot.require_one_cluster(tier, completed)
+    boot._replace(timeout=None).require_one_cluster(tier, completed)  # more time would not help
     return tier
 
 
@@ -129,6 +148,7 @@ class _FirstBoot(NamedTuple):
     logs: Mapping[str, ServiceLog]
     exited: Sequence[str]
     services: Collection[Service]
+    timeout: Timeout | None = None
 
     @property
     def _in_file(self) -> str:
@@ -139,7 +159,14 @@ class _FirstBoot(NamedTuple):
 
     def _error(self, problem: str, remedy: str, samples: Iterable[str] = ()) -> UsageError:
         failures = (_failure(self.logs[name]) for name in self.exited)
-        return UsageError("\n".join([problem, *failures, *samples]), where=_shown(self.path), remedy=remedy)
+        if self.timeout is None:
+            return UsageError("\n".join([problem, *failures, *samples]), where=_shown(self.path), remedy=remedy)
+        headline = f"the cluster did not come up within {self.timeout.waited_s:g} s: so far, {problem}"
+        return UsageError(
+            "\n".join([headline, *failures, *samples, *self.timeout.details]),
+            where=_shown(self.path),
+            remedy=joined("\n  ", [self.timeout.advice, f"If the servers are up: {remedy}"]),
+        )
 
     def _samples(self, names: Iterable[str]) -> list[str]:
         return [f"{name} logs: {_sample(self.logs[name])}" for name in names if name not in self.exited]
@@ -372,11 +399,18 @@ def completed(path: Path, keys: Recognized | None, compose: Path | None = None) 
 
 
 def propose(
-    trial: Trial, path: Path, ports: Sequence[int], variables: Mapping[str, str], *, has_reader: bool = False
+    trial: Trial,
+    path: Path,
+    ports: Sequence[int],
+    variables: Mapping[str, str],
+    options: Sequence[str] = (),
+    *,
+    has_reader: bool = False,
 ) -> None:
     """Write the file that a trial suggests, under a name that is free, and raise the UsageError that says so.
 
-    `path` is the user's file, whose keys the new one keeps.  Returns if no pattern can show who leads.
+    `path` is the user's file, whose keys the new one keeps.  The next command needs `variables` and `options`, too.
+    Returns if no pattern can show who leads.
     """
     is_bare = notation.is_compose_file(path)
     own = {"compose": os.path.relpath(path)} if is_bare else schema.read_document(path)
@@ -398,7 +432,7 @@ def propose(
         "\n".join([f"{names} are no system that Onethrone knows, so nothing was judged yet.", *findings]),
         where=_shown(path),
         remedy=f"Onethrone wrote {_shown(target)} with what it guessed from their logs. Check it, then run:\n"
-        f"    {shlex.join(['onethrone', 'run', '--system', _shown(target), *settings])}",
+        f"    {shlex.join(['onethrone', 'run', '--system', _shown(target), *settings, *options])}",
     )
 
 

@@ -19,6 +19,7 @@ The rules:
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -118,6 +119,7 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
         __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
         member_hosts = tuple(map(services.host_of, members_of(file, project)))
+        _has_own_patterns = bool(own.sources("leads"))
         _claim_sources = dict.fromkeys(file.claims.keys() - own.claims.keys(), "from the servers' timeouts")
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
@@ -192,6 +194,14 @@ def _database(file: SystemFile, every: Collection[Service]) -> list[str]:
     return servers if len(servers) >= guess.REPLICATED_MIN else []
 
 
+def mentioned_systems(path: Path) -> list[str]:
+    """The systems of the catalog that the services of this file name in their images, commands or variables."""
+    containers = [one.container for one in project_of(schema.read(path), path).services.values()]
+    texts = [text for one in containers for text in (one.image, *(one.command or ()), *one.environment)]
+    words = set(re.findall("[a-z]+", " ".join(texts).lower()))
+    return [name for name in descriptions() if name in words]
+
+
 def needs_first_boot(file: SystemFile) -> bool:
     """Whether the file leaves something to be found out from running members."""
     return file.assumed is None and bool(file.system or file.in_force.command or not file.sources("leads"))
@@ -264,6 +274,8 @@ class ComposeSystem(TomlSystem):
     """The services of a Compose file.  `given` are the keys that the system file has."""
 
     names: MemberNames
+    _has_own_patterns = False
+    """Whether the user's file has [patterns] or [poll].  Otherwise no message may send the user there."""
     _claim_sources: Mapping[str, str] = {}
     """Where each bound comes from that the user's file does not claim itself."""
 
@@ -328,7 +340,13 @@ class ComposeSystem(TomlSystem):
             fixed_hosts=len(self._member_names),
             provisional=needs_first_boot(file),
             replication=own.replication,
+            reports_from=own.reports_from if self._has_own_patterns else self._default_reports_from(),
         )
+
+    def _default_reports_from(self) -> str:
+        if self.polls:
+            return "the members' logs, and that they answer requests for their status"
+        return "the level and the layout of the members' logs"
 
     def _replication(self) -> Replication | None:
         """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
@@ -357,7 +375,6 @@ class ComposeSystem(TomlSystem):
             ports=(*own.ports, *ports),
             clients=own.clients if has_own_clients else None if assumed.no_clients else self._logged_in(base.clients),
             client_port=base.default_port,
-            reports_from="the level and the layout of the members' logs",
         )
 
     @cached_property
@@ -389,7 +406,6 @@ class ComposeSystem(TomlSystem):
             ports=ports,
             claims=(*own.claims, PromiseClaim("unique-leader")),
             words=self._format.words,
-            reports_from="the level and the layout of the members' logs",
         )
 
     def _claims(self, profile: Profile) -> list[PromiseClaim]:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 
 import re2  # type: ignore[import-untyped]
 
-from onethrone.harness import UsageError
+from onethrone.harness import Text, UsageError
 from onethrone.harness.systems.logs.log_formats import Record, Symptom, SymptomKind
 from onethrone.harness.systems.reports import HostTime, ReportedError
 from onethrone.nemesis.formatting import join_names
@@ -32,6 +32,8 @@ SIGNATURE_CHARS = 100
 """Number of characters to which `signature_of` cuts a message."""
 LINE_MAX = 500
 """Maximum number of characters of a log line that go into the history."""
+ERRORS_QUOTED = 3
+"""Maximum number of a log's errors that a message quotes."""
 LOG_FILES_REMEDY = "Check log_files, whose paths are relative to where `start` runs. Or the start needs more time."
 
 _NUMBER = re.compile(r"\b(?:0x[0-9a-f]+|\d+)(?:\.\d+)*", re.IGNORECASE)
@@ -88,6 +90,14 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
 _COMPLAINT = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
+_FATAL = re.compile(
+    r"""\b(?:FATAL|PANIC|CRITICAL|FTL)\b|(?i:(?:^|level"?[=:] ?"?|\[)(?:fatal|panic|crit)\b)|"s": ?"F\""""
+)
+_ERROR = re.compile(
+    r"""\b(?:ERROR|ERR|SEVERE)\b|(?i:(?:^|level"?[=:] ?"?|\[)error\b|\berror:)|\w(?:Error|Exception):|"s": ?"E\""""
+)
+_NOT_UP_YET = re.compile(r"the database system is (?:starting up|shutting down|not yet accepting)")
+"""PostgreSQL logs these as FATAL for each client that connects too early, such as a health check."""
 _ABOUT_ELECTIONS = re.compile(r"lead|follow|(?<!s)elect|primary|master|candidate", re.IGNORECASE)
 
 
@@ -242,7 +252,7 @@ class UnreadableLog(UsageError):
         remedy: What the user should do about it.
     """
 
-    def __init__(self, samples: Mapping[str, str], remedy: str) -> None:
+    def __init__(self, samples: Mapping[str, str], remedy: Text) -> None:
         self.samples = dict(samples)
         super().__init__("\n".join(_problem(host, line) for host, line in samples.items()), remedy=remedy)
 
@@ -273,12 +283,33 @@ def sample_line(lines: Iterable[str]) -> str:
 
 
 def exit_reason(lines: Iterable[str]) -> str:
-    """The line that most likely says why a server exited: its first complaint, which a long usage text may follow.
+    """The line that most likely says why a server exited.
+
+    That is its last fatal error, or its last error, or else its first complaint, which a long usage text may follow.
 
     >>> exit_reason(["starting", "flag provided but not defined: -x", "Usage:", "  --log-level  error, or warn"])
     'flag provided but not defined: -x'
     """
-    return printable(next(filter(_COMPLAINT.search, lines), "").strip())
+    texts = list(lines)
+    errors = last_errors(texts, 1) or list(filter(_COMPLAINT.search, texts))
+    return printable(errors[0].strip()) if errors else ""
+
+
+def last_errors(lines: Sequence[str], count: int = ERRORS_QUOTED) -> list[str]:
+    """The last different errors in a log of any system, in their order.
+
+    Fatal errors take precedence, since a supervisor often logs further errors after its server has died.
+
+    >>> last_errors(["FATAL: cannot lock", "ERROR: gave up after 1 s", "ERROR: gave up after 2 s", "bye"], 2)
+    ['FATAL: cannot lock', 'ERROR: gave up after 2 s']
+    """
+    newest_first = [(index, line) for index, line in enumerate(lines) if not _NOT_UP_YET.search(line)][::-1]
+    indexes: dict[str, int] = {}
+    for severity in (_FATAL, _ERROR):
+        for index, line in newest_first:
+            if len(indexes) < count and severity.search(line):
+                indexes.setdefault(without_numbers(line), index)
+    return [lines[index].strip() for index in sorted(indexes.values())]
 
 
 def printable(line: str) -> str:

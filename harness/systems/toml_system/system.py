@@ -462,7 +462,7 @@ class TomlSystem:
             "attached": self._attached,
             "env": {"ONETHRONE_PORTS": " ".join(map(str, self._own_ports(host)))} if self._attached else {},
             **{key: fill(getattr(file, key), values) for key in SERVER_COMMANDS},
-            "boot_s": file.boot_s,
+            "boot_s": max(file.boot_s, self._ensemble.start_timeout_s),
             "data_dir": self._data_dir(host),
             "log_files": [fill(name, values) for name in file.log_files],
             "poll": fill(file.poll.command, values),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -21,6 +22,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
+from onethrone.harness.runs.servers.boot_timeout import BootTimeout
 from onethrone.harness.runs.servers.startup import SetupFailed, StartOrder
 from onethrone.harness.systems import services
 from onethrone.harness.systems.containers import Container, HealthCheck, Volume
@@ -32,6 +34,7 @@ SERVED = ("run", "--system", "tests.toys.served:Served")
 HOSTS = ("n1", "n2", "n3")
 ENSEMBLE = Ensemble({host: Node(host, sid) for sid, host in enumerate(HOSTS, 1)})
 SYSTEM = Claimant(ClaimantSettings(), ENSEMBLE)
+AN_HOUR = BootTimeout(3600)
 
 
 def spec(name: str, **depends_on: Any) -> ServerSpec:
@@ -98,7 +101,12 @@ class Run:
     """Three servers and the service `job` on n4, then `more` services, without hosts.  The run began 100 s ago."""
 
     def __init__(
-        self, folder: Path, checked: Sequence[str] = (), more: Sequence[ServerSpec] = (), **depends_on: Any
+        self,
+        folder: Path,
+        checked: Sequence[str] = (),
+        more: Sequence[ServerSpec] = (),
+        timeout: BootTimeout = AN_HOUR,
+        **depends_on: Any,
     ) -> None:
         self.path = folder / "history.jsonl"
         self.recorder = Recorder(self.path)
@@ -108,8 +116,8 @@ class Run:
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True))
         specs = {host: spec(host, **depends_on) for host in HOSTS} | {"n4": spec("job")}
         specs |= {f"n{number}": one for number, one in enumerate(more, 5)}
-        self.hosts = list(specs)
-        self.order = StartOrder(specs, self.hosts[3:], checked, self.monitor, lambda _: ["its last words"])
+        self.hosts, self.output = list(specs), ["its last words"]
+        self.order = StartOrder(specs, self.hosts[3:], checked, self.monitor, lambda _: self.output, timeout)
         self.recorder.hold_reports()
 
     def report(self, host: str, f: str, value: dict[str, Any], ago_s: float) -> None:
@@ -194,15 +202,67 @@ def test_a_restart_loop_counts_even_with_exit_code_0(early: int, late: int, is_l
     ],
 )
 def test_a_wait_in_vain_starts_no_server(condition: str, event: dict[str, Any], problem: str, tmp_path: Path) -> None:
-    run, started = Run(tmp_path, ["n4"], job=condition), list[str]()
+    run, started = Run(tmp_path, ["n4"], timeout=BootTimeout(0.05), job=condition), list[str]()
 
     def start(hosts: Sequence[str]) -> None:
         started.extend(hosts)
         run.order.on_event("n4", event)
 
     with contextlib.closing(run.recorder), pytest.raises(SetupFailed, match=problem):
-        run.order.start([*HOSTS, "n4"], start, 0.05)
+        run.order.start([*HOSTS, "n4"], start)
     assert started == ["n4"]
+
+
+@pytest.mark.parametrize(
+    ("timeout", "first_status", "problem"),
+    [
+        (BootTimeout(0.05, health_budgets_s={"n4": 3600}), "starting", ""),
+        (BootTimeout(0.05, health_budgets_s={"n4": 3600}), "unhealthy", "(?s)failed too often.*--start-timeout"),
+        (BootTimeout(0.05, health_budgets_s={"n4": 0.1}), "starting", "did not happen within"),
+        (BootTimeout(3600, is_from_user=True), "unhealthy", ""),
+        (BootTimeout(0.05, is_from_user=True, health_budgets_s={"n4": 3600}), "starting", "within 0.05 s"),
+    ],
+)
+def test_a_slow_service_gets_its_health_budget_unless_the_user_sets_a_timeout(
+    timeout: BootTimeout, first_status: str, problem: str, tmp_path: Path
+) -> None:
+    run, started = Run(tmp_path, ["n4"], timeout=timeout, job="service_healthy"), list[str]()
+    event = {"event": "health", "status": "healthy", "output": ""}
+    recovery = threading.Timer(3600 if problem else 0.3, run.order.on_event, ["n4", event])
+
+    def start(hosts: Sequence[str]) -> None:
+        started.extend(hosts)
+        if "n4" in hosts:
+            run.order.on_event("n4", event | {"status": first_status})
+            recovery.start()
+
+    expected = pytest.raises(SetupFailed, match=problem) if problem else contextlib.nullcontext()
+    with contextlib.ExitStack() as stack, contextlib.closing(run.recorder), expected:
+        stack.callback(recovery.cancel)
+        run.order.start(run.hosts, start)
+    assert started == (["n4"] if problem else ["n4", *HOSTS])
+
+
+def test_a_failed_boot_quotes_a_fatal_error_that_many_lines_follow(tmp_path: Path) -> None:
+    run = Run(tmp_path, ["n4"], timeout=BootTimeout(0.05), job="service_healthy")
+    run.output = [
+        'FATAL:  could not create lock file "/run/.s.PGSQL.5432.lock"',
+        "FATAL:  the database system is starting up",
+        *(f"ERROR: postmaster is not running after {number} s" for number in range(20)),
+    ]
+    with contextlib.closing(run.recorder), pytest.raises(SetupFailed) as raised:
+        run.order.start(run.hosts, lambda _: None)
+    assert "job logged: FATAL:  could not create lock file" in str(raised.value)
+    assert "starting up" not in str(raised.value)
+
+
+def test_a_restart_loop_gets_no_advice_to_wait_longer(tmp_path: Path) -> None:
+    run = Run(tmp_path, ["n4"], timeout=BootTimeout(0.05), job="service_healthy")
+    for _ in range(3):
+        run.order.on_event("n4", {"event": "stopped", "how": "exit", "code": 1, "restarts": True})
+    with contextlib.closing(run.recorder), pytest.raises(SetupFailed, match="exited 3 times") as raised:
+        run.order.start(run.hosts, lambda _: None)
+    assert "--start-timeout" not in str(raised.value)
 
 
 def start_with_a_failing_job(run: Run) -> list[str]:
@@ -214,7 +274,7 @@ def start_with_a_failing_job(run: Run) -> list[str]:
             run.order.on_event("n4", {"event": "stopped", "how": "exit", "code": 1, "last_lines": ["no internet"]})
 
     with contextlib.closing(run.recorder):
-        run.order.start(run.hosts, start, 3600)
+        run.order.start(run.hosts, start)
     return started
 
 
@@ -238,7 +298,7 @@ def test_a_service_that_a_server_depends_on_through_another_may_not_fail(tmp_pat
 def test_nobody_waits_for_a_health_check_that_is_not_there(tmp_path: Path) -> None:
     run = Run(tmp_path, job="service_healthy")
     with contextlib.closing(run.recorder), pytest.raises(SetupFailed, match="has no health check"):
-        run.order.start([*HOSTS, "n4"], print, 3600)
+        run.order.start([*HOSTS, "n4"], print)
 
 
 # ---- on a lab --------------------------------------------------------------------------------------------------------
