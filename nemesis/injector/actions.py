@@ -9,6 +9,8 @@ lists the other fields.  The rules:
     sends the watchdog what would have to be undone.
 2.  If `apply` raises Refused, the caller undoes the fault.
 3.  Every action's `undo` is called for every fault.  It returns what it verified, or nothing if the fault held nothing.
+    It lists the fault in `faults` until it has read back that the fault is gone.  Otherwise a second try would find
+    nothing to undo, and report success.
 4.  Whatever a second fault holds too stays held.
 5.  Every wait is a `yield` of seconds, so the daemon can serve other requests meanwhile.
 6.  A server may exit because it cannot write.  It is restarted when the last fault of its disk is over.
@@ -107,21 +109,25 @@ class Action:
         raise NotImplementedError
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        """Release what the fault holds.  `retry`: an earlier undo could not be verified.
+        """Release what the fault holds, and read back that it is gone.  Raises Refused if that cannot be confirmed.
 
-        Raises Refused if this one cannot be verified either.
+        `retry` is true if an earlier undo of this fault has failed.
         """
         raise NotImplementedError
 
     def faults(self) -> set[str]:
-        """The ids of the faults that hold something."""
+        """The ids of the faults that hold something, or whose undo has not been confirmed yet."""
         return set(self.held)
 
     def heal(self) -> Operation:
         """Undo all faults, but start no server: an action whose `undo` starts one overrides this.  Raises Refused."""
-        for fault_id in self.faults():
-            yield from self.undo(fault_id, False)
-        return {}
+        problems = []
+        for fault_id in sorted(self.faults()):
+            try:
+                yield from self.undo(fault_id, False)
+            except (Refused, OSError) as error:
+                problems.append(str(error))
+        return _raise_problems(problems)
 
     def other_requests(self) -> dict[str, Handler]:
         """Its requests that start no fault, such as its preparation (`Backend.prepare`), by their `do`."""
@@ -335,6 +341,7 @@ class ClockAction(Action):
             name: request[name] for name in ("change", "offset_ms", "rate", "period_ms") if name in request
         }
         server.clock.set(fault_id, change, server.own_members())
+        self.held[fault_id] = server
         self.host.update_watchdog()
         if not server.clock.is_watched:
             server.clock.is_watched = True
@@ -398,27 +405,15 @@ class ClockAction(Action):
                 return {"pid": proc.pid, **clocks.verify_readings(readings, clock, source)}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        verified: dict[str, Any] = {}
-        for server in self.host.servers.values():
-            if server.clock is not None and (retry or fault_id in server.clock.faults):
-                server.clock.undo(fault_id)
-                verified["clock"] = yield from self._read_clock(server)
-        return verified
-
-    def faults(self) -> set[str]:
-        return {fault for server in self.host.servers.values() if server.clock for fault in server.clock.faults}
-
-    def heal(self) -> Operation:
-        problems = []
-        for server in self.host.servers.values():
-            try:
-                for fault_id in list(server.clock.faults) if server.clock is not None else []:
-                    assert server.clock is not None
-                    server.clock.undo(fault_id)
-                    yield from _spread_skew(server)
-            except (Refused, OSError) as error:
-                problems.append(str(error))
-        return _raise_problems(problems)
+        server = self.held.get(fault_id)
+        if server is None:
+            return {}
+        server.clock.undo(fault_id)
+        verified = yield from self._read_clock(server)
+        # The reading is of one process.  The others, and daemons that have inherited the skew, are checked here.
+        server.clock.confirm([process for tree in server.trees for process in tree.members(helpers=True)])
+        self.held.pop(fault_id, None)
+        return {"clock": verified}
 
 
 class HostClockAction(Action):
@@ -431,6 +426,7 @@ class HostClockAction(Action):
         if reason := capabilities.why_clock_is_shared():
             raise Refused(reason)
         clock.add(fault_id, shift)
+        self.held[fault_id] = shift
         self.host.update_watchdog()
         verified = clock.apply()
         if shift.rate != 1:
@@ -452,19 +448,12 @@ class HostClockAction(Action):
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         yield from ()
-        if self.host.clock.true_lead is None or not (retry or fault_id in self.host.clock.faults):
+        if fault_id not in self.held:
             return {}
         self.host.clock.faults.pop(fault_id, None)
-        return self.host.clock.apply()
-
-    def faults(self) -> set[str]:
-        return set(self.host.clock.faults)
-
-    def heal(self) -> Operation:
-        yield from ()
-        self.host.clock.faults.clear()
-        self.host.clock.apply()
-        return {}
+        verified = self.host.clock.apply()
+        del self.held[fault_id]
+        return verified
 
 
 class PauseAction(Action):
@@ -485,32 +474,20 @@ class PauseAction(Action):
         return verified
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        verified: dict[str, Any] = {}
         for server in self.host.servers.values():
-            if retry or fault_id in server.paused or fault_id in self.held:
-                self._release_program(fault_id)
-                server.paused.discard(fault_id)
-                verified.update((yield from server.resume()))
+            if fault_id in server.paused:  # also by a power cut that failed before its kill
+                self.held[fault_id] = server
+        if fault_id not in self.held:
+            return {}
+        server = self.held[fault_id]
+        server.paused.discard(fault_id)
+        server.halted.pop(fault_id, None)
+        verified = yield from server.resume()
+        self.held.pop(fault_id, None)
         return verified
-
-    def _release_program(self, fault_id: str) -> None:
-        if fault_id in self.held:
-            self.held.pop(fault_id).halted.pop(fault_id, None)
 
     def faults(self) -> set[str]:
         return {fault for server in self.host.servers.values() for fault in server.paused}.union(self.held)
-
-    def heal(self) -> Operation:
-        problems = []
-        for fault_id in list(self.held):
-            self._release_program(fault_id)
-        for server in self.host.servers.values():
-            server.paused.clear()
-            try:
-                yield from server.resume()
-            except Refused as error:
-                problems.append(str(error))
-        return _raise_problems(problems)
 
 
 def _hold_program(host: Host, request: dict[str, Any], number: int) -> Operation:
@@ -574,8 +551,9 @@ class KillAction(Action):
         verified: dict[str, Any] = {}
         for server in self.host.servers.values():
             if fault_id in server.down:
-                if server.halted.pop(fault_id, None) is not None:
+                if fault_id in server.halted:
                     yield from server.kill("kill")
+                    server.halted.pop(fault_id, None)
                 server.down.discard(fault_id)
                 if server.should_run:
                     try:
@@ -589,16 +567,15 @@ class KillAction(Action):
         return {fault for server in self.host.servers.values() for fault in server.down}
 
     def heal(self) -> Operation:
-        """A killed server stays down, as nobody would watch it, unless it is somebody else's."""
+        """Start attached servers.  One of ours stays down, as nobody would watch it, so its fault remains in force."""
         problems = []
         for server in self.host.servers.values():
-            holders = set(server.down)
-            server.down.clear()
-            server.halted = {fault: own for fault, own in server.halted.items() if fault not in holders}
-            if holders and server.attached:
+            if server.down and server.attached:
+                holders = set(server.down)
+                server.down.clear()
                 try:
                     yield from self.host.bring_up(server)
-                except Refused as error:
+                except (Refused, OSError) as error:
                     server.down.update(holders)
                     problems.append(str(error))
         return _raise_problems(problems)
@@ -836,10 +813,12 @@ class DiskFullAction(Action):
         volume = self.host.volume
         if volume is None or not (retry or fault_id in self.held):
             return {}
+        if others := set(self.held) - {fault_id}:
+            self.held.pop(fault_id, None)
+            return {"held_full_by": sorted(others)}
+        free_bytes = volume.empty()
         self.held.pop(fault_id, None)
-        if self.held:
-            return {"held_full_by": sorted(self.held)}
-        return {"free_bytes": volume.empty(), **(yield from restart_exited(self.host))}
+        return {"free_bytes": free_bytes, **(yield from restart_exited(self.host))}
 
     def heal(self) -> Operation:
         yield from ()

@@ -49,7 +49,6 @@ class DataFaults:
     def __init__(self, host: Host) -> None:
         self.host = host
         self.in_force: set[str] = set()
-        self._starting: set[str] = set()
         self._good = os.path.join(host.data_copies, "good")
         self._has_good = False
         self._on_probation = ""
@@ -125,11 +124,7 @@ class DataFaults:
 
     def apply(self, request: dict[str, Any]) -> Operation:
         """`data`: kill the server, and change its data."""
-        self._starting.add(request["fault"])
-        try:
-            return (yield from self._alone(self._apply(request)))
-        finally:
-            self._starting.discard(request["fault"])
+        return self._alone(self._apply(request))
 
     def _apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server, directory = request["fault"], self._server, self._directory()
@@ -180,8 +175,6 @@ class DataFaults:
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         """Start the server on its changed data, unless another fault holds it down."""
-        while fault_id in self._starting:
-            yield POLL_S
         if fault_id not in self.in_force:
             return {}
         return (yield from self._alone(self._undo(fault_id)))

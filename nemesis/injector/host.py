@@ -93,7 +93,7 @@ class Host:
         shutil.rmtree(self.data_copies, ignore_errors=True)
         self.names.end()
         if self.volume is not None:
-            unmount(self.volume.path)
+            undone.append(unmount(self.volume.path))
         self.clock.faults.clear()
         try:
             self.clock.apply()

@@ -23,12 +23,15 @@ The rules:
 
 1.  An action that fails halfway is undone before it is refused.
 2.  To undo what is not in force is no error: healing, or an earlier undo, was first.
+3.  One operation at a time works on a fault.  An undo that overtook the fault's start, or an earlier undo, would find
+    nothing to do, and report success too early.
+4.  A fault is reported as undone only when no action lists it any more.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Generator
+from collections.abc import Collection, Generator
 from typing import Any
 
 from onethrone.nemesis.injector import capabilities
@@ -39,6 +42,9 @@ from onethrone.nemesis.injector.network import net
 from onethrone.nemesis.injector.server.attached import AttachedServer, check_attached
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
 
+POLL_S = 0.005
+"""Seconds between two checks of whether an earlier operation on a fault has finished."""
+
 
 class Operations:
     """Turns each request to this host into an operation."""
@@ -48,7 +54,9 @@ class Operations:
         in_order = sorted(ACTIONS.values(), key=lambda action: action.undo_stage)
         self._actions = {action.do: action(host) for action in in_order}
         self._unverified: set[str] = set()
-        """Faults whose undo could not be verified."""
+        """Faults whose undo is under way, or could not be verified."""
+        self._busy: set[str] = set()
+        """Faults on which an operation is working."""
 
     def operation(self, request: dict[str, Any]) -> Operation:
         """Raises Refused for a request that is not understood."""
@@ -148,7 +156,20 @@ class Operations:
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
+    def _exclusively(self, fault_ids: Collection[str], operation: Operation) -> Operation:
+        """Run the operation once no other one works on these faults.  The wait is bounded by that one's deadlines."""
+        while not self._busy.isdisjoint(fault_ids):
+            yield POLL_S
+        self._busy.update(fault_ids)
+        try:
+            return (yield from operation)
+        finally:
+            self._busy.difference_update(fault_ids)
+
     def _apply(self, request: dict[str, Any]) -> Operation:
+        return self._exclusively([request["fault"]], self._apply_or_roll_back(request))
+
+    def _apply_or_roll_back(self, request: dict[str, Any]) -> Operation:
         fault_id, action = request["fault"], self._actions[request["do"]]
         try:
             return (yield from action.apply(request))
@@ -175,7 +196,7 @@ class Operations:
 
     def _undo(self, request: dict[str, Any]) -> Operation:
         self.host.triggers.disarm(request["fault"], "it was undone before its event came")
-        verified = yield from self._undo_fault(request["fault"])
+        verified = yield from self._exclusively([request["fault"]], self._undo_fault(request["fault"]))
         self._update_watchdog_after_undo()
         return verified or {"not_in_force": True}
 
@@ -191,6 +212,8 @@ class Operations:
         verified: dict[str, Any] = {}
         for action in self._actions.values():
             verified.update((yield from action.undo(fault_id, retry)))
+        if fault_id in self._in_force():
+            raise Refused("the fault is still in force after it was undone")
         self._unverified.discard(fault_id)
         self.host.undo_commands.pop(fault_id, None)
         return verified
@@ -203,24 +226,25 @@ class Operations:
         return sorted(self._unverified.union(self._in_force()))
 
     def undo_all(self) -> Operation:
-        """Undo every fault, but do not restart servers: one that was killed stays down."""
+        """Undo every fault, and return the ids of those that are gone.  A server of ours that was killed stays down."""
         self.host.triggers.disarm_all("every fault was undone")
+        return self._exclusively(self._busy.union(self.possibly_in_force()), self._heal_actions())
+
+    def _heal_actions(self) -> Operation:
         faults, problems = self.possibly_in_force(), []
-        stuck: set[str] = set()
         for action in self._actions.values():
-            action_faults = action.faults()
             try:
                 yield from action.heal()
             except (Refused, OSError) as error:
                 problems.append(str(error))
-                stuck.update(action_faults)
-        self._unverified = stuck  # they are verified again when they are undone one by one
-        for fault_id in set(faults) - stuck:
+        undone = sorted(set(faults).difference(self._in_force()))
+        for fault_id in undone:
+            self._unverified.discard(fault_id)
             self.host.undo_commands.pop(fault_id, None)
         if problems:
             raise Refused("; ".join(problems))
         self._update_watchdog_after_undo()
-        return {"faults": faults}
+        return {"faults": undone}
 
     # ---- status ----------------------------------------------------------------------------------------------------
 

@@ -22,6 +22,7 @@ injector starts on this host (`nemesis.injector.leftovers.still_broken`).
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -33,7 +34,7 @@ from typing import Any
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.clock import vdso, wall_clock
-from onethrone.nemesis.injector.disk.volume import unmount
+from onethrone.nemesis.injector.disk.volume import Volume, unmount
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
 from onethrone.nemesis.injector.server import attached
@@ -169,6 +170,9 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
         if not packet_queues.delete_root(device)
     ]
     stuck.extend(filter(None, map(_undo_by_command, state.get("commands", []))))
+    for path in filter(os.path.ismount, state.get("mounts", [])):
+        with contextlib.suppress(Refused, OSError):  # the volume is unmounted below, and that is verified
+            Volume(path).empty()
     tree = _tree(state)
     _heal_clocks(state.get("clocks", []), tree)
     clock_error = wall_clock.heal(state.get("host_clock"))
@@ -184,7 +188,8 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     stuck.extend("our server cannot be killed (process %d)" % pid for pid in tree.destroy())
     stuck.extend(filter(None, [addresses.why_not_restored()]))
     for path in state.get("mounts", []):
-        unmount(path)
+        if not unmount(path):
+            stuck.append("our file system is still mounted (`umount %s` removes it)" % path)
     _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck

@@ -281,15 +281,22 @@ def etcd() -> Image:
 
 
 @functools.cache
-def python() -> Image:
-    """Debian's python3 with its standard library, and pysyncobj 0.3.14."""
+def bare_python() -> Image:
+    """Debian's python3 with its standard library."""
     name = Path("/usr/bin/python3").resolve().name
     unused = r"/(test|config-3[^/]*|idlelib|tkinter|lib2to3|ensurepip|distutils|pydoc_data)(/|$)"
+    return with_programs("python", "/usr/bin/python3", f"/usr/lib/{name}", without=unused)
+
+
+@functools.cache
+def python() -> Image:
+    """`bare_python` with pysyncobj 0.3.14."""
+    name = Path("/usr/bin/python3").resolve().name
     library = {
         f"/usr/local/lib/{name}/dist-packages/{path}": data for path, data in pysyncobj._library("0.3.14").items()
     }
-    image = with_programs("python", "/usr/bin/python3", f"/usr/lib/{name}", without=unused)
-    return image.derive("python", library, Cmd=["python3"]).derive("python", [symlink("usr/bin/python", "python3")])
+    image = bare_python().derive("python", library, Cmd=["python3"])
+    return image.derive("python", [symlink("usr/bin/python", "python3")])
 
 
 @functools.cache

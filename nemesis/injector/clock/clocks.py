@@ -94,6 +94,12 @@ class FakeClock:
                     self._leave_out(str(error))
         return missed
 
+    def confirm(self, processes: Sequence[linux.Process]) -> None:
+        """After the end of a fault, check that none of these processes still has its skew.  Raises Refused."""
+        for process in processes:
+            skewed = self.processes.get(process.identity) or vdso.SkewedProcess(process.identity, self.mode == "wall")
+            skewed.confirm(self.skew)
+
     def _leave_out(self, why: str) -> None:
         if not self._why_left_out:
             self._on_unsupported(why)

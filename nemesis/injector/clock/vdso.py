@@ -138,7 +138,7 @@ class Vdso:
 
     def update(self, skew: Skew, wall_only: bool) -> None:
         """Rule 1.  The lock is the lowest byte of the version."""
-        old, version = self.table, struct.pack("<q", hash(skew) & ~1)
+        old, version = self.table, _version_of(skew)
         if not old.startswith(version):
             self.memory.write(self._data, b"\1")
             self.memory.write(self._data + 1, version[1:] + _rows(skew, wall_only, old[VERSION_BYTES:]))
@@ -151,6 +151,7 @@ class SkewedProcess:
     def __init__(self, process: linux.Identity, wall_only: bool) -> None:
         self._process, self._wall_only = process, wall_only
         self.is_skewed = False
+        self._was_ever_skewed = False
         self._busy: dict[int, int] = {}
         """Rule 3: the threads that have not slept since, each with its CPU time then."""
         self._earlier: set[timed_waits.Wait] = set()
@@ -170,8 +171,21 @@ class SkewedProcess:
         with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
             if vdso.is_skewed or (install and self._prepare(vdso)):
                 vdso.update(skew, self._wall_only)
-                self.is_skewed = True
+                self.is_skewed = self._was_ever_skewed = True
         return self.is_skewed or not (install and linux.alive(self._process))
+
+    def confirm(self, skew: Skew) -> None:
+        """If its clock is skewed at all, give it this skew and read that back.  Raises Refused."""
+        pid = self._process.pid
+        try:
+            with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
+                if vdso.is_skewed:
+                    vdso.update(skew, self._wall_only)
+                    if not vdso.table.startswith(_version_of(skew)):
+                        raise Refused("the clock of process %d is still skewed" % pid)
+        except Unsupported as error:
+            if self._was_ever_skewed:
+                raise Refused("the clock of process %d may still be skewed: %s" % (pid, error)) from None
 
     def _prepare(self, vdso: Vdso) -> bool:
         """Rule 3.  A thread has moved on once it sleeps, or has computed for more than a clock tick."""
@@ -197,6 +211,11 @@ class SkewedProcess:
             self._suspects = {wait for wait in waits if wait.is_on_wall_clock or not self._wall_only}
         self._has_escaped = bool(before & self._suspects)
         return self._has_escaped
+
+
+def _version_of(skew: Skew) -> bytes:
+    """The first bytes of a table that has this skew."""
+    return struct.pack("<q", hash(skew) & ~1)
 
 
 def heal(processes: Iterable[linux.Identity]) -> None:

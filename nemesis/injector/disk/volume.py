@@ -60,10 +60,11 @@ class Volume:
         run("mount", "-o", "remount,size=%d" % max(size, 1), self.path)
 
 
-def unmount(path: str) -> None:
-    """At the end, whether it is mounted or not."""
+def unmount(path: str) -> bool:
+    """At the end, whether it is mounted or not.  Returns False if it is still mounted."""
     while os.path.ismount(path):
         try:
             run("umount", "-l", path)
         except Refused:
-            return
+            return False
+    return True

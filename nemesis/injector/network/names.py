@@ -35,6 +35,8 @@ class Names:
     def __init__(self, folder: str = resolver.FOLDER, port: int = resolver.PORT) -> None:
         self._folder, self._server = folder, (resolver.ADDRESS, port)
         self._records: dict[str, Any] = {"names": {}, "addresses": {}}
+        self._hosts_by_fault: dict[str, list[str]] = {}
+        """Whose names each fault hits, until lookups have shown that it is over."""
         self.files: list[str] = []
         """What has to be removed when the injector ends."""
 
@@ -88,6 +90,7 @@ class Names:
                 raise Refused("addresses: a stale answer needs one for each of the hosts")
         path, counts = self.files_of(fault_id)
         _remove([counts])
+        self._hosts_by_fault[fault_id] = hosts
         resolver.write(path, fault)
         return {"answers": (yield from self._verify(fault["hosts"])), **self._explain(fault)}
 
@@ -103,9 +106,9 @@ class Names:
     def undo(self, fault_id: str) -> Operation:
         """End a fault, and count the lookups that it has met."""
         path, counts = self.files_of(fault_id)
-        hosts = resolver.read(path).get("hosts", [])
         _remove([path])
-        answers = yield from self._verify(hosts)
+        answers = yield from self._verify(self._hosts_by_fault.get(fault_id, ()))
+        self._hosts_by_fault.pop(fault_id, None)
         met = resolver.read(counts)
         _remove([counts])
         return {"answers": answers, "lookups": sum(met.values()), "looked_up": met}

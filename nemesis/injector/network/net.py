@@ -321,6 +321,15 @@ class Rules:
         before, rules = self._other_families, [rule for fault in self._current().items() for rule in _rules(*fault)]
         self._other_families = sorted({rule.family for rule in rules} - {INET})
         script, expected = self._render(rules, removed, before)
+        try:
+            return self._load(script, expected)
+        except Refused:
+            # Any of these tables may exist now.  One that we forgot would keep its rules after the next change.
+            self._other_families = sorted({*before, *self._other_families})
+            raise
+
+    def _load(self, script: str, expected: list[str]) -> str:
+        """Run the script, and return the listing of our tables.  Raises Refused unless it has the expected comments."""
         output = self.nft.run(script, *self._listing())
         if "Error:" in output:
             raise Refused("nft does not take the rules: %s" % _first_error(output))
@@ -360,7 +369,8 @@ class Rules:
             fault_rules = [rule.text for rule in rules if rule.family == family and not rule.on_loopback]
             commands += ["add rule %s %s" % (table, text) for text in accepted + fault_rules]
             if removed is not None and (family == INET or family in before):
-                commands.append("delete counter %s c_%s" % (table, removed))
+                # It is added first, because an earlier try that timed out may have deleted it.
+                commands += ["%s counter %s c_%s" % (verb, table, removed) for verb in ("add", "delete")]
         commands += [_removal(family) for family in before if family not in self._other_families]
         return "; ".join(commands), sorted(rule.comment for rule in rules)
 

@@ -147,6 +147,8 @@ class Queues:
             where = ("dev", queue.device, "classid", queue.classid)
             if queue.device in in_use and _tc("class", "show", *where).strip():
                 _tc("class", "del", *where)
+                if queue.handle in _handles(queue.device):
+                    raise Refused("our queue %s on %s cannot be removed" % (queue.handle, queue.device))
         self.faults.pop(fault_id, None)  # only now, or a second try would find nothing to undo, and succeed
 
     def heal(self) -> None:

@@ -16,7 +16,9 @@ The rules:
 3.  Every command has a deadline, and is killed after it.
 4.  Where a text `log` is given, a line there says that the process is gone.  It comes a moment later, after the last
     lines of the server itself, and before the server is started again.
-5.  A server that could not be started again stays in the watchdog's state, so `heal` tries again, and reports it.
+5.  A server that could not be resumed or started again stays in the watchdog's state, so `heal` tries again, and
+    reports it.
+6.  Processes that outlive the server's own process are their owner's again.  They are resumed, and no fault hits them.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.server.process_tree import ProcessTree
-from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S, SURVIVED, Operation, ServerProcess
+from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S, SURVIVED, Operation, ServerProcess, resume_tree
 from onethrone.nemesis.injector.triggers import Later
 
 POLL_S = 0.05
@@ -72,6 +74,8 @@ class AttachedServer(ServerProcess):
         self._later = later
         self._update_watchdog = update_watchdog
         self._last_lines_until = 0.0
+        self._orphans: set[linux.Identity] = set()
+        """The processes that earlier starts of the server have left behind.  A fault may have stopped them."""
         self._starting = False
         """A start was requested, and the process has not been seen since."""
 
@@ -146,7 +150,11 @@ class AttachedServer(ServerProcess):
 
     def resume(self) -> Operation:
         """A server that exited while it was paused, perhaps killed by systemd, is restarted."""
+        self.reap()
         verified = yield from super().resume()
+        if self._orphans:
+            orphans = ProcessTree(None, list(self._orphans))
+            yield from resume_tree(orphans, lambda: self.halted_processes, lambda: bool(self.paused))
         if self.proc is None and not self.down:
             verified = yield from self.start()
         return verified
@@ -164,9 +172,10 @@ class AttachedServer(ServerProcess):
     def watchdog_state(self) -> dict[str, Any]:
         """What `restore` takes."""
         proc = None if self.proc is None else list(self.proc)
-        state = {"who": proc, "family": sorted(self.tree.known), "paused": bool(self.paused), "start": None}
+        family = sorted(self.tree.known | self._orphans)
+        state = {"who": proc, "family": family, "what": self.definition["what"], "start": None}
         if self.down or self._starting:
-            state.update({key: self.definition[key] for key in ("start", "find", "program", "what")})
+            state.update({key: self.definition[key] for key in ("start", "find", "program")})
         return state
 
     def reap(self) -> None:
@@ -175,12 +184,18 @@ class AttachedServer(ServerProcess):
         if proc is None or linux.alive(proc):
             return
         requested, self._requested_stop, self.proc = self._requested_stop, "", None
-        if self.paused or self.halted:  # what it has left behind is its owner's business again
-            self.tree.signal(signal.SIGCONT)
+        self._release_orphans()
         self._last_lines_until = time.monotonic() + LAST_LINES_S
         self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))
         killed = {"how": "signal", "code": int(signal.SIGKILL)} if requested == "kill" else {"how": None, "code": None}
         self._notify("stopped", server=self.name, pid=proc.pid, asked=requested or None, **killed)
+
+    def _release_orphans(self) -> None:
+        """Resume what the server has left behind, and take it out of reach of the faults that are still in force."""
+        orphans = self.tree.signal(signal.SIGCONT) if self.is_held or self.halted else self.tree.members()
+        self._orphans = {*filter(linux.alive, self._orphans), *(process.identity for process in orphans)}
+        self.tree = ProcessTree(None)
+        self.halted = {fault_id: [] for fault_id in self.halted}
 
     def _log_exit(self, proc: linux.Identity) -> None:
         if not self.definition["log"]:
@@ -257,11 +272,7 @@ def restore(state: dict[str, Any]) -> str:
 
     Returns why the server is not running; empty if it is.
     """
-    known = [linux.Identity(*proc) for proc in (state["who"], *state.get("family", [])) if proc]
-    ProcessTree(None, known).signal(signal.SIGCONT)
-    if "find" not in state:
-        return ""
-    task = _restart(state)
+    task = _restore(state)
     try:
         while True:
             time.sleep(next(task))
@@ -269,6 +280,18 @@ def restore(state: dict[str, Any]) -> str:
         return str(stop.value)
     except OSError as error:
         return "%s may be down: %s" % (state["what"], error)
+
+
+def _restore(state: dict[str, Any]) -> Generator[float, None, str]:
+    known = [linux.Identity(*proc) for proc in (state["who"], *state.get("family", [])) if proc]
+    problems = []
+    try:
+        yield from resume_tree(ProcessTree(None, known))
+    except Refused as error:
+        problems.append("%s is still paused (%s)" % (state.get("what", "the server"), error))
+    if "find" in state:
+        problems.append((yield from _restart(state)))
+    return "; ".join(filter(None, problems))
 
 
 def _restart(state: dict[str, Any]) -> Generator[float, None, str]:

@@ -36,7 +36,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Generator
+from collections.abc import Collection, Generator
 from typing import Any, Callable
 
 from onethrone.nemesis.injector import linux
@@ -192,32 +192,19 @@ class ServerProcess:
         return {"pid": proc.pid, "states": self._states(), **self._spared()}
 
     def resume(self) -> Operation:
-        """SIGCONT if no fault pauses it any more; returns when no thread is stopped."""
-        proc, started = self.proc, time.monotonic()
+        """SIGCONT if no fault pauses it any more; returns when no thread is stopped.  Raises Refused."""
+        proc = self.proc
         if proc is None:
             return {"pid": None, "down": True}
-        while not self.paused:
-            # The pause may have caught a helper as it was started.
-            self.tree.signal(signal.SIGCONT, helpers=True, spared=self.halted_processes)
-            traced = yield from _still_traced([own.pid for own in self._unhalted()])
-            members, waited_s = self._unhalted(), time.monotonic() - started
-            stopped = traced or [own.pid for own in members if "T" in linux.thread_states(own.pid).values()]
-            parents = {process.parent for process in members}
-            busy = any(process.state in "Rt" and process.pid in parents for process in members)
-            if not stopped and (waited_s > PARENTS_S or not busy):
-                return {"pid": proc.pid, "states": self._states()}
-            if stopped and waited_s > DEADLINES.scaled(5):
-                raise Refused("process %d is still stopped after SIGCONT" % stopped[0])
-            yield 0.002
-        return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
+        yield from resume_tree(self.tree, lambda: self.halted_processes, lambda: bool(self.paused))
+        if self.paused:
+            return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
+        return {"pid": proc.pid, "states": self._states()}
 
     @property
     def halted_processes(self) -> set[linux.Identity]:
         """Those that stay stopped when the rest of the server resumes."""
         return {process for processes in self.halted.values() for process in processes}
-
-    def _unhalted(self) -> list[linux.Process]:
-        return [process for process in self.tree.members() if process.identity not in self.halted_processes]
 
     def lose_program(self, signalling: Operation) -> Operation:
         """Kill one program by this operation.  If the server ends with it, now or later, that is our kill."""
@@ -500,6 +487,34 @@ class ServerProcess:
             self._children = Children(tree, definition)
         if self.health is not None:
             self.health.on_start()
+
+
+def resume_tree(
+    tree: ProcessTree,
+    spared: Callable[[], Collection[linux.Identity]] = tuple,
+    is_paused: Callable[[], bool] = lambda: False,
+) -> Generator[float, None, None]:
+    """Send SIGCONT until /proc shows that no thread of the tree is stopped.  Raises Refused after 5 s.
+
+    Other faults may begin meanwhile.  The `spared` processes are left stopped, and all of them once `is_paused`.
+    """
+    started = time.monotonic()
+
+    def expected_to_run() -> list[linux.Process]:
+        return [process for process in tree.members() if process.identity not in spared()]
+
+    while not is_paused():
+        tree.signal(signal.SIGCONT, helpers=True, spared=spared())  # a pause may have caught a helper as it started
+        traced = yield from _still_traced([own.pid for own in expected_to_run()])
+        members, waited_s = expected_to_run(), time.monotonic() - started
+        stopped = traced or [own.pid for own in members if "T" in linux.thread_states(own.pid).values()]
+        parents = {process.parent for process in members}
+        busy = any(process.state in "Rt" and process.pid in parents for process in members)
+        if not stopped and (waited_s > PARENTS_S or not busy):
+            return
+        if stopped and waited_s > DEADLINES.scaled(5):
+            raise Refused("process %d is still stopped after SIGCONT" % stopped[0])
+        yield 0.002
 
 
 def _still_traced(pids: list[int]) -> Generator[float, None, list[int]]:
