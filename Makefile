@@ -28,7 +28,7 @@ run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
 
 # A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
-ON_REQUEST := attach or benchmark or catalog or compose or incidents or leases or long_journey or members or vms
+ON_REQUEST := attach or benchmark or catalog or compose or faults or incidents or leases or long_journey or members or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MYPY_ARGS='-p onethrone' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'

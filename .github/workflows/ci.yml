@@ -38,8 +38,8 @@ jobs:
       fail-fast: false
       matrix:
         # All of `make suite`, except for those that need a quiet machine or a tool of yours.
-        name: [attach, audit, catalog, compose, findings, fuzz, gray, incidents, journeys, leases, lists, members,
-               outages, referee, seeds, shrunk, stalls, vms, workers]
+        name: [attach, audit, catalog, compose, faults, findings, fuzz, gray, incidents, journeys, leases, lists,
+               members, outages, referee, seeds, shrunk, stalls, vms, workers]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:

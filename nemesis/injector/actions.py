@@ -479,10 +479,10 @@ class PauseAction(Action):
                 self.held[fault_id] = server
         if fault_id not in self.held:
             return {}
-        server = self.held[fault_id]
-        server.paused.discard(fault_id)
-        server.halted.pop(fault_id, None)
-        verified = yield from server.resume()
+        target: ServerProcess = self.held[fault_id]
+        target.paused.discard(fault_id)
+        target.halted.pop(fault_id, None)
+        verified = yield from target.resume()
         self.held.pop(fault_id, None)
         return verified
 

@@ -187,9 +187,8 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
         time.sleep(0.05)
     stuck.extend("our server cannot be killed (process %d)" % pid for pid in tree.destroy())
     stuck.extend(filter(None, [addresses.why_not_restored()]))
-    for path in state.get("mounts", []):
-        if not unmount(path):
-            stuck.append("our file system is still mounted (`umount %s` removes it)" % path)
+    still_mounted = [path for path in state.get("mounts", []) if not unmount(path)]
+    stuck.extend("our file system is still mounted (`umount %s` removes it)" % path for path in still_mounted)
     _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck

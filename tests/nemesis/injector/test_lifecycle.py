@@ -177,6 +177,17 @@ def test_a_cut_that_could_not_be_undone_is_undone_when_it_is_asked_for_again(one
     assert one.table("n1") == ""
 
 
+def test_a_second_undo_removes_the_table_that_doubled_packets(one: Ensemble) -> None:
+    """That table is of another family.  The first undo fails after it has read the counters."""
+    one.ask("n1", "net", fault="f1", links=DROP)
+    one.ask("n1", "net", fault="f2", links={"10.42.0.8": {"duplicate": {"percent": 100}}})
+    one.sh("n1", "nft add chain inet onethrone theirs; nft add rule inet onethrone theirs counter name c_f2")
+    one.refused("n1", "undo", fault="f2")
+    one.sh("n1", "nft flush chain inet onethrone theirs")
+    one.ask("n1", "undo", fault="f2")
+    assert "f2" not in one.sh("n1", "nft list ruleset")
+
+
 def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
     with ensemble(1) as hosts:
         hosts.ask("n1", "net", fault="f1", links=DROP)

@@ -1,6 +1,6 @@
 """An undo succeeds only when the fault is gone, on every path: `undo`, `undo-all` and the watchdog.
 
-The injector's operations run in this process, on real processes.  `tests/nemesis/conformance` covers each fault type.
+The injector's operations run in this process, on real processes.  `tests/faults` covers each fault type.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -21,6 +22,8 @@ from onethrone.nemesis.injector import watchdog
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.network import resolver
+from onethrone.nemesis.injector.network.names import Names
 from onethrone.nemesis.injector.operations import Operations
 from onethrone.nemesis.injector.server.processes import Operation
 from tests.support.injectors import wait_for
@@ -173,20 +176,37 @@ def test_a_kill_is_not_reported_as_undone_while_its_server_stays_down(injector: 
     assert not is_stopped(injector.ask("undo", fault="f1")["pid"])
 
 
-def test_an_undo_does_not_overtake_the_start_of_its_fault(injector: Injector, tmp_path: Path) -> None:
-    """A host that has stalled reads both requests at once.  This server takes its time to stop."""
-    ready = tmp_path / "ready"
-    argv = ["sh", "-c", f"trap '' TERM; touch {ready}; exec sleep 600"]
-    injector.ask("start", server={"name": "slow", "argv": argv, "stop_s": 0.05})
-    wait_for(ready.exists, "it ignores SIGTERM")
-    release = {"version": "2", "files": {}, "symlinks": {}, "marks": []}
-    start = injector.begin(
-        "upgrade", fault="f1", name="slow", server={"name": "slow", "argv": ["sleep", "602"]}, **release
-    )
+def test_an_undo_does_not_overtake_the_start_of_its_fault(injector: Injector) -> None:
+    """A host that has stalled reads both requests at once.  The undo must not restart the old release."""
+    old = injector.ask("start", server={"name": "ours", "argv": ["sleep", "601"]})["pid"]
+    os.kill(old, signal.SIGSTOP)  # so that the upgrade has to wait for its exit
+    wait_for(lambda: is_stopped(old), "the old release is stopped")
+    release = {"server": {"name": "ours", "argv": ["sleep", "602"]}, "files": {}, "symlinks": {}, "marks": []}
+    start = injector.begin("upgrade", fault="f1", name="ours", version="2", **release)
     undo = injector.begin("undo", fault="f1")
     next(start)
+    os.kill(old, signal.SIGKILL)
+    server = injector.host.servers["ours"]
+    while server.proc is not None:
+        time.sleep(0.002)
+        server.reap()
     while (next(undo, None), next(start, None)) != (None, None):
         time.sleep(0.002)
     assert injector.operations.possibly_in_force() == []
-    [pid] = injector.host.servers["slow"].pids()
-    assert Path(f"/proc/{pid}/cmdline").read_text().split("\0")[1] == "602"
+    [pid] = server.pids()
+    wait_for(lambda: "602" in Path(f"/proc/{pid}/cmdline").read_text(), "the new release runs")
+
+
+def test_no_undo_of_a_dns_fault_succeeds_while_the_resolver_is_silent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(DEADLINES, "slowness", 0.002)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
+        silent.bind((resolver.ADDRESS, 0))
+        names = Names(str(tmp_path), silent.getsockname()[1])
+        names.claim()
+        records = {"names": {"db": ["n1"]}, "addresses": {"n1": "10.42.0.1"}}
+        fault = {"hosts": ["n1"], "answer": "nxdomain"}
+        for operation in (names.set_records(records), names.begin("f1", fault), names.undo("f1"), names.undo("f1")):
+            with pytest.raises(Refused, match="does not answer"):
+                list(map(time.sleep, operation))

@@ -30,12 +30,13 @@ from onethrone.errors import HarnessError, UsageError
 from onethrone.harness.hosts.provision.lab import LabProvisioner
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.faults import KINDS
+from tests.faults.toy_server import WORKERS
 from tests.support import images
 from tests.support.injectors import DEADLINE_S, wait_for
 
 TOY, OBSERVER = (Path(__file__).with_name(name).read_text() for name in ("toy_server.py", "observer.py"))
-WORKERS = {"n1": 0, "n2": 0, "n3": 2}
 PEER = "n1"
+PTRACE_ATTACH = 16
 ALL, MAIN = "all", "toy-main"
 TIMING_SYMPTOMS = {"slow sync", "packets late", "packets reordered"}
 """A busy machine causes these too, so they only have to go away eventually."""
@@ -115,7 +116,6 @@ ROWS = {
         on_clients("corrupt-clients", percent=100),
         on_clients("slow-store"),
         inside("dns", "lookup fails", answer="nxdomain"),
-        on_link("freeze"),
     ],
     "data": [
         down("wipe"),
@@ -131,14 +131,15 @@ ROWS = {
     "others": [
         inside("disk-full", "ENOSPC"),
         Row("load", "writes", "burst of writes", {"writers": 2}, shown_by=MAIN),
+        on_link("freeze"),
         Row("step-down"),
         Row("host-clock", params={"change": "jump", "offset_ms": 1000}),
         down("remove-member", removed="returns"),
-        Row("add-member", restarts=True),
+        Row("add-member", restarts=True),  # adds what the row above has removed
         Row("replace-member", params={"onto": "same"}, restarts=True),
     ],
 }
-"""By the run that they share, since some fault types conflict.  The rows of a run are tried in this order."""
+"""In groups, because some fault types cannot share a run.  The rows of a group are tried in this order."""
 
 
 def is_refused(row: Row, deployment: str) -> bool:
@@ -152,7 +153,7 @@ def is_refused(row: Row, deployment: str) -> bool:
 # ---- the cluster -----------------------------------------------------------------------------------------------------
 
 SYSTEM: dict[str, Any] = {
-    "start": "case {host} in n3) exec toy serve n3 2;; esac; exec toy serve {host} 0",
+    "start": "exec toy serve {host} {dns_name}",  # DNS faults need a system that uses names
     "ports": [7000],
     "detect_s": 0.2,
     "boot_s": 120,
@@ -161,6 +162,8 @@ SYSTEM: dict[str, Any] = {
     "settings": {"version": "1"},
     "patterns": {"leads": "^leads", "follows": "^follows (?P<leader>n1)"},
     "claims": {"convergence": "120s"},
+}
+CLIENTS_AND_MEMBERS = {
     "clients": {"command": "toy drive"},
     "membership": {
         "list": "toy ask {first} list",
@@ -168,7 +171,7 @@ SYSTEM: dict[str, Any] = {
         "remove": "toy ask {first} remove {member_host}",
     },
 }
-START_ATTACHED = "cd /run; setsid python3 toy serve {host} $(cat workers) >>toy.log 2>&1 </dev/null & echo $! >toy.pid"
+START_ATTACHED = "cd /run; setsid python3 toy serve {host} >>toy.log 2>&1 </dev/null & echo $! >toy.pid"
 
 
 def toy_program(deployment: str, folder: Path, versions: str) -> dict[str, str]:
@@ -185,30 +188,34 @@ def toy_program(deployment: str, folder: Path, versions: str) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def toy_cluster(deployment: str, run: str, folder: Path) -> Iterator[tuple[onethrone.Cluster, Observer]]:
+def toy_cluster(deployment: str, rows: list[Row], folder: Path) -> Iterator[tuple[onethrone.Cluster, Observer]]:
+    """A running cluster that is prepared for the faults of these rows."""
+    kinds = {row.kind for row in rows}
     provisioner = LabProvisioner()
     with contextlib.ExitStack() as stack:
-        lab = provisioner.up(provisioner.parse("3"), folder / "lab")
+        lab = provisioner.up(provisioner.parse("lab:3"), folder / "lab")
         stack.callback(provisioner.down, folder / "lab")
         remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in WORKERS}
         observer = Observer(remotes)
         assert lab.power_command is not None
-        hosts = {"names": list(WORKERS), "power_command": shlex.join(lab.power_command.command)}
-        plan: dict[str, Any] = {"hosts": hosts}
-        options: dict[str, Any] = {"workload": None}
+        assert lab.ssh_config is not None
+        plan: dict[str, Any] = {"hosts": {"names": list(WORKERS)}}
+        if "freeze" in kinds:  # a run would use the command for `power-cut` too, which a lab's cannot do
+            plan["hosts"]["power_command"] = shlex.join(lab.power_command.command)
+        system, options = dict(SYSTEM), dict[str, Any]()
         if deployment == "attached":
-            system = {key: SYSTEM[key] for key in SYSTEM if key not in ("clients", "membership")}
             plan["attach"] = {"pid_file": "/run/toy.pid", "log": "/run/toy.log", "start": START_ATTACHED}
             for host, remote in remotes.items():
-                remote.run(f"cat >/run/toy; echo {WORKERS[host]} >/run/workers", input=TOY.encode())
+                remote.run("cat >/run/toy", input=TOY.encode())
                 remote.run(START_ATTACHED.format(host=host))
             for host in remotes:
                 observer.wait_for_boot(host)
         else:
-            system = SYSTEM | {"programs": {"toy": toy_program(deployment, folder, "12" if run == "data" else "1")}}
-            if run == "others":
-                options = {"spares": 0, "rate": 2}
-            options["kinds"] = sorted({row.kind for row in ROWS[run] if not is_refused(row, deployment)})
+            system["programs"] = {"toy": toy_program(deployment, folder, "12" if "upgrade" in kinds else "1")}
+            if kinds & {"load", "add-member"}:
+                system |= CLIENTS_AND_MEMBERS
+                options |= {"spares": 0, "rate": 2}
+            options["kinds"] = [kind for kind in kinds if any(own.is_prepared for own in KINDS[kind].backends)] or None
         (folder / "toy.toml").write_text(tomli_w.dumps(system))
         (folder / "plan.toml").write_text(tomli_w.dumps(plan))
         cluster = onethrone.Cluster(
@@ -259,18 +266,26 @@ class Observer:
     def main_pid(self, host: str) -> str:
         return self._remotes[host].run("pgrep -x toy-main").text
 
+    def attach_debugger(self, host: str) -> None:
+        """From now on SIGCONT does not resume the host's toy-main."""
+        pid, remote = self.main_pid(host), self._remotes[host]
+        script = f"import ctypes, time; ctypes.CDLL(None).ptrace({PTRACE_ATTACH}, {pid}, 0, 0); time.sleep(600)"
+        remote.run(f"setsid python3 -c '{script}' >/dev/null 2>&1 </dev/null &")
+        wait_for(lambda: "TracerPid:\t0" not in remote.run(f"cat /proc/{pid}/status").text, "the debugger is attached")
+
 
 # ---- the tests -------------------------------------------------------------------------------------------------------
 
 
+def inject(row: Row, host: str, cluster: onethrone.Cluster) -> onethrone.Fault:
+    if row.kind.startswith("rolling"):  # it hits every host in turn
+        return cluster.fault(row.kind, for_s=3, **row.params)
+    return cluster.fault(row.kind, host, **row.params)
+
+
 def inject_and_undo(row: Row, host: str, cluster: onethrone.Cluster, observer: Observer) -> None:
     pid_before = observer.main_pid(host)
-    if row.kind == "add-member":  # the row before it has removed the member, which is still running
-        assert host not in cluster.members()
-    if row.kind.startswith("rolling"):
-        fault = cluster.fault(row.kind, for_s=3, **row.params)
-    else:
-        fault = cluster.fault(row.kind, host, **row.params)
+    fault = inject(row, host, cluster)
 
     if row.symptom:
         names = [name for name in [MAIN] + ["toy-worker"] * WORKERS[host] if row.shown_by in (ALL, name)]
@@ -282,7 +297,10 @@ def inject_and_undo(row: Row, host: str, cluster: onethrone.Cluster, observer: O
         assert observer.step_down_requests(host) == 1
     fault.heal()
 
-    if row.restarts:
+    if row.kind.startswith("rolling"):
+        for each in WORKERS:
+            observer.wait_for_boot(each)
+    elif row.restarts:
         observer.wait_for_boot(host)
     assert (observer.main_pid(host) != pid_before) is row.restarts
     assert_healthy(host, observer)
@@ -306,7 +324,7 @@ def try_row(row: Row, deployment: str, cluster: onethrone.Cluster, observer: Obs
         print(f"{row.kind} {row.params} on {host}")  # pytest shows the last of these lines if the test fails
         if is_refused(row, deployment):
             with pytest.raises((UsageError, HarnessError)):
-                cluster.fault(row.kind, host, **row.params)
+                inject(row, host, cluster)
             assert observer.look("processes", host) == {}
         else:
             inject_and_undo(row, host, cluster, observer)
@@ -316,24 +334,62 @@ def test_every_fault_type_has_a_row() -> None:
     assert {row.kind for rows in ROWS.values() for row in rows} == set(KINDS)
 
 
-CONTAINERS, SLOW = pytest.mark.containers, pytest.mark.slow
+def case(deployment: str, groups: str, *marks: pytest.MarkDecorator) -> Any:
+    rows = [row for group in groups.split("+") for row in ROWS[group]]
+    return pytest.param(deployment, rows, marks=marks, id=f"{deployment}-{groups}")
+
+
+CASES = [
+    # CI runs the faults whose undo depends on how the server's processes are run.
+    case("plain", "processes", pytest.mark.slow),
+    case("container", "processes", pytest.mark.containers),
+    case("attached", "processes", pytest.mark.slow),
+    # `make suite NAME=faults` runs these too.
+    case("plain", "network", pytest.mark.faults),
+    case("plain", "data", pytest.mark.faults),
+    case("plain", "others", pytest.mark.faults),
+    case("container", "network+data", pytest.mark.faults),
+    case("container", "others", pytest.mark.faults),
+    case("attached", "network+data+others", pytest.mark.faults),
+]
+
+
+def test_every_row_is_tried_in_every_deployment() -> None:
+    for deployment in ("plain", "container", "attached"):
+        tried = [row for one in CASES if one.values[0] == deployment for row in one.values[1]]
+        assert tried == [row for rows in ROWS.values() for row in rows]
 
 
 @pytest.mark.lab
 @pytest.mark.filterwarnings("ignore::onethrone.errors.UnknownVerdictWarning")  # the toy never fails over
-@pytest.mark.parametrize("run", ROWS)
-@pytest.mark.parametrize("deployment", ["plain", "container", "attached"])
-def test_each_fault_shows_until_it_is_undone(deployment: str, run: str, tmp_path: Path) -> None:
-    with toy_cluster(deployment, run, tmp_path) as (cluster, observer):
+@pytest.mark.parametrize(("deployment", "rows"), CASES)
+def test_each_fault_shows_until_it_is_undone(deployment: str, rows: list[Row], tmp_path: Path) -> None:
+    with toy_cluster(deployment, rows, tmp_path) as (cluster, observer):
         for host in ("n2", "n3"):
             observer.wait_for_boot(host)
             assert_healthy(host, observer)
-        for row in ROWS[run]:
+        for row in rows:
             try_row(row, deployment, cluster, observer)
 
     ops = [op for op in read(cluster.folder) if op.process == "nemesis"]
     last_ops = {op.value["fault"]: op for op in ops}.values()
     ended = {op.f for op in last_ops if (op.value["step"], op.type) == ("stop", "ok")}
-    assert ended == {row.kind for row in ROWS[run] if not is_refused(row, deployment)}
+    assert ended == {row.kind for row in rows if not is_refused(row, deployment)}
     assert [op for op in ops if op.type == "info"] == []
     assert cluster.result.violations == []
+
+
+@pytest.mark.lab
+@pytest.mark.faults
+def test_a_pause_that_cannot_be_undone_never_ends_in_the_history_and_the_user_is_told(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        cluster, observer = stack.enter_context(toy_cluster("attached", [], tmp_path))
+        fault = cluster.pause("n3", process=MAIN)
+        observer.attach_debugger("n3")
+        with pytest.raises(HarnessError, match=r"f1 pause could not be undone on n3: process .* is still stopped"):
+            fault.heal()
+        with pytest.raises(HarnessError, match=r"STILL BROKEN: n3: .* is still paused"):
+            stack.close()
+    stops = [op.type for op in read(cluster.folder) if op.process == "nemesis" and op.value["step"] == "stop"]
+    assert stops == ["invoke", "info"] * 3
+    assert cluster.result.valid == "unknown"

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """A server whose only purpose is to show what a fault does to it.  n1 always leads.
 
-    toy serve HOST WORKERS     the process toy-main on port 7000, and toy-worker on 7001, 7002 and so on
+    toy serve HOST             starts the process toy-main on port 7000, and each toy-worker on the next port
     toy ask ADDRESS WORD...    sends one request to toy-main at that address, and prints the answer
     toy drive                  a client driver, which sends each write to the local toy-main
 
@@ -23,6 +23,8 @@ import time
 from typing import Any
 
 PORT = 7000
+WORKERS = {"n1": 0, "n2": 0, "n3": 2}
+"""The number of processes beside toy-main, by host."""
 counts = {"write": 0, "step-down": 0}
 members = {"n1", "n2", "n3"}
 
@@ -101,7 +103,7 @@ def ask(address: str, *words: str) -> str:
 
 if __name__ == "__main__":
     if sys.argv[1] == "serve":
-        serve(sys.argv[2], int(sys.argv[3]))
+        serve(sys.argv[2], WORKERS[sys.argv[2]])
     elif sys.argv[1] == "ask":
         print(ask(*sys.argv[2:]))
     else:
