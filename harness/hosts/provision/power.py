@@ -10,6 +10,7 @@ one.
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import os
 import signal
@@ -49,6 +50,10 @@ class QemuMonitor:
             if "error" in answer:
                 raise OSError(f"qemu: {answer['error'].get('desc')}")
         raise OSError("qemu has ended")
+
+
+NS_GET_PARENT = 0xB702
+"""See ioctl_ns(2)."""
 
 
 def control_vm(monitor: QemuMonitor, verb: str) -> str:
@@ -94,9 +99,22 @@ def _processes(init_pid: int) -> list[int]:
     pids = []
     for entry in os.listdir("/proc"):
         with contextlib.suppress(OSError):  # it has ended
-            if entry.isdigit() and os.readlink(f"/proc/{entry}/ns/pid") == namespace:
+            if entry.isdigit() and namespace in _pid_namespaces(entry):
                 pids.append(int(entry))
     return pids
+
+
+def _pid_namespaces(pid: str) -> list[str]:
+    """The process's PID namespace and those around it.  A container has its own, inside its host's.  Raises OSError."""
+    descriptors = [os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY)]
+    try:
+        with contextlib.suppress(PermissionError):  # there is no further parent that we may see
+            while True:
+                descriptors.append(fcntl.ioctl(descriptors[-1], NS_GET_PARENT))
+        return [f"pid:[{os.fstat(descriptor).st_ino}]" for descriptor in descriptors]
+    finally:
+        for descriptor in descriptors:
+            os.close(descriptor)
 
 
 def _runs(pid: int) -> bool:
