@@ -404,7 +404,8 @@ def _crun(folder: str, program: str = "crun") -> list[str]:
 
 
 def _bind(source: str, target: str, *, read_only: bool) -> dict[str, Any]:
-    options = ["bind", "nodev", "ro" if read_only else "rw"]
+    # A writable folder comes with the mounts below it, such as the small file system that `disk-full` fills.
+    options = ["bind", "nodev", "ro"] if read_only else ["rbind", "nodev", "rw"]
     return {"destination": target, "type": "bind", "source": source, "options": options}
 
 
