@@ -271,6 +271,8 @@ class RunOp(msgspec.Struct):
     """Promise -> why it is not judged, or how its bound is calculated; for messages."""
     default_faults: bool = False
     """Whether the user chose neither a schedule nor kinds of fault.  The run must then judge a failover."""
+    own_errors: dict[str, str] = {}
+    """Host -> the error with which one of Onethrone's own processes failed there."""
     impossible_faults: dict[str, str] = {}
     """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
     scenarios: dict[str, list[str]] = {}

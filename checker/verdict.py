@@ -299,7 +299,8 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
     judged = [result for result in results.values() if result.decides]
     # A server that died is often the cause of the other reasons, so the summary begins with it, unless we killed it.
     reasons = sorted(
-        [*reasons, *_reasons_of(judged)], key=lambda one: (one.code != "disturbed", one.promise != "no-crash")
+        [*reasons, *_reasons_of(judged)],
+        key=lambda one: (one.code not in ("own-error", "disturbed"), one.promise != "no-crash"),
     )
     valid = combine(result.valid for result in judged)
     is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_JUDGED])  # else this advice misleads

@@ -39,6 +39,9 @@ def defects(table: Table) -> list[Doubt]:
     for host, why in table.end.impaired.items() if table.end else ():
         if host in table.run.ensemble:
             found.append(Doubt(Reason("hindered", why, (host,)), ("wait",), hosts=frozenset([host])))
+    for host, error in table.end.own_errors.items() if table.end else ():
+        # What the server reported is still true.  But its silence, its lateness or its exit may be our doing.
+        found.append(Doubt(Reason("own-error", error, (host,)), ("absence", "exit", "wait")))
     for host, why in table.end.disturbed.items() if table.end else ():
         since = next((_affects_from(table, fault.ops[0]) for fault in table.faults if fault.f == "clock"), -FOREVER)
         if any(not op.value.asked and op.time < since for op in table.by_host("stopped")[host]):

@@ -29,6 +29,10 @@ EXPLANATIONS = {
     "harness-failed": ("The harness failed before the run was over.", "Fix what this says, and run it again."),
     "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
     "disturbed": ("Our skewed clock made a server wait for the wrong time.", "Leave out the kind clock."),
+    "own-error": (
+        "One of Onethrone's own processes failed on a host.",
+        "This is not your system's fault. Please report it, with controller.log from the run's folder.",
+    ),
     "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
     "service-faulted": ("A fault hit a service that servers use.", "Run the schedule again without that fault."),
     "unwitnessed": ("A server forgot something that it may only have logged.", "Run it again, with more kills."),

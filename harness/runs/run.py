@@ -926,7 +926,11 @@ class Phases:
         measured = self.deployment.faults.stop_latency(max(5.0, deadline - time.monotonic()))
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))
-        reason = self.check_hosts(reason)
+        if not reason:  # where a host was lost, nothing is judged that rests on its silence
+            self.progress.log("trying once more whether the hosts reach each other")
+            self.host_problems = network_problems(self.cluster, self.system)
+            for why in self.host_problems.values():
+                self.progress.log(why)
         host_folders: dict[str, Path] = {}
         try:
             host_folders = {name: self.folder.host(name) for name in self.names}
@@ -941,6 +945,7 @@ class Phases:
         # Before logs are fetched, which may fill the disk.
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         value |= {"hindered": self.host_problems} if self.host_problems else {}
+        value |= {"own_errors": own_errors} if (own_errors := self.deployment.own_errors.collect()) else {}
         value |= {"latency": measured} if measured else {}
         shutdown_ns = self.deployment.intake.shutdown_ns
         value |= {"stopping_at": shutdown_ns - self.recorder.origin_ns} if shutdown_ns else {}
@@ -950,22 +955,6 @@ class Phases:
             self.deployment.files.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()
         ):
             self.progress.log(problem)
-
-    def check_hosts(self, reason: str) -> str:
-        """Find out whether our own programs or the network got in the servers' way, and update `host_problems`.
-
-        `reason` says why the run is incomplete so far.  Returns it, with the errors of our own programs in front,
-        because those are the likely cause of the rest.
-        """
-        if crashes := self.deployment.own_errors.collect():
-            self.host_problems |= crashes
-            return "; ".join(filter(None, [*crashes.values(), reason]))
-        if not reason:  # where a host was lost, nothing is judged that rests on its silence
-            self.progress.log("trying once more whether the hosts reach each other")
-            self.host_problems = network_problems(self.cluster, self.system)
-            for why in self.host_problems.values():
-                self.progress.log(why)
-        return reason
 
     def final_reads(self, workload: Workload, reason: str) -> None:
         """The end of the clients: final reads, unless the run failed."""

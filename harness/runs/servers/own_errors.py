@@ -6,7 +6,7 @@ a crash to a file.  Those files are removed with the run's folder on the host.  
     n2: Onethrone's DNS resolver failed: LookupError: unknown encoding: ascii
 
 The user sees such a line at once, and the whole traceback goes into the run's log.  The run is then inconclusive,
-unless it has proved a violation that does not depend on that host's timing.
+unless it has proved a safety violation.
 """
 
 from __future__ import annotations

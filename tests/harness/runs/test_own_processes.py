@@ -29,7 +29,7 @@ follows = '^following (?P<leader>\\w+) in term (?P<epoch>\\d+)'
 no_leader = '^no leader'
 
 [claims]
-convergence = "20s"
+convergence = "8s"
 {more}
 """
 
@@ -97,8 +97,9 @@ def run(folder: Path, *, code: str, more: str = "") -> subprocess.CompletedProce
     (folder / "client.py").write_text(CLIENT)
     (folder / "toy.toml").write_text(SYSTEM.format(more=more))
     (folder / "pause.toml").write_text('fault = [{ kind = "pause", targets = "n2", at = "1s", for = "2s" }]')
+    (folder / "plan.toml").write_text("[time]\ncollect_s = 10")  # the toy's client never gets its final read
     options = ("--hosts", "lab:3", "--schedule", folder / "pause.toml", "--results", folder)
-    return onethrone("run", "--system", folder / "toy.toml", *options)
+    return onethrone("run", "--system", folder / "toy.toml", "--plan", folder / "plan.toml", *options)
 
 
 def test_our_port_check_and_our_clients_are_not_counted_as_a_servers_connections(tmp_path: Path) -> None:
