@@ -114,7 +114,7 @@ class Deployment:
         self.faults = FaultRouter(
             plan, cluster, system, installation, self._injectors, self.intake, monitor, self._reboot, timeout.restart_s
         )
-        self.own_errors = OwnErrors(cluster, directory, self._injectors, monitor)
+        self.own_errors = OwnErrors(cluster, directory, self._injectors)
         self._init_output = b""
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self.installation.servers.items() if server.status},

@@ -526,6 +526,7 @@ def _save_logs(lab: _Lab, plan: Plan, controller_log: Path, results: Path) -> Pa
         by_host = {host: folder.host(host) for host in lab.hosts.values()}
         for problem in lab.deployment.files.collect(by_host, plan.time.collect_s):
             warn(problem)
+        lab.deployment.own_errors.collect()  # it writes their tracebacks to the controller's log
         shutil.copyfile(controller_log, folder.log)
         folder.link_by_name()
     except (OSError, UsageError) as error:

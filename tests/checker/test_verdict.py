@@ -140,6 +140,20 @@ def test_a_run_that_our_instruments_disturbed_is_unknown(tmp_path: Path, has_two
     assert (verdict.valid, verdict.broken) == ("unknown", [])
 
 
+@pytest.mark.parametrize(("has_two_leaders", "valid"), [(False, "unknown"), (True, False)])
+def test_a_failure_of_our_own_process_passes_no_run_and_hides_no_safety_violation(
+    tmp_path: Path, has_two_leaders: bool, valid: Valid
+) -> None:
+    story = good()
+    if has_two_leaders:
+        story.lead("n1", 2, at=4.5)
+    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
+    story.end(at=9.0, own_errors={"n1": "n1: Onethrone's injector failed: MemoryError"})
+    verdict = check(story.write(tmp_path / "history.jsonl"))
+    assert verdict.valid == valid
+    assert verdict.unknown[0].message == "n1: Onethrone's injector failed: MemoryError"
+
+
 @pytest.mark.parametrize(("skewed_at", "valid"), [(4.2, "unknown"), (4.8, False)])
 def test_our_clock_excuses_nothing_before_its_first_fault(tmp_path: Path, skewed_at: float, valid: object) -> None:
     story = good()

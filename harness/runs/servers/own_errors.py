@@ -18,7 +18,7 @@ import shlex
 from onethrone.harness import masking
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
-from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.toml_system.commands_on_host import OWN_ERRORS
@@ -46,11 +46,10 @@ _TRACEBACK = re.compile(r"^Traceback \(most recent call last\):\n(?: .*\n)+(?P<e
 class OwnErrors:
     """Reads the tracebacks of our programs from the hosts of one run.  `directory` is the run's folder on each host."""
 
-    def __init__(self, cluster: Cluster, directory: str, injectors: Injectors, monitor: ClusterMonitor) -> None:
+    def __init__(self, cluster: Cluster, directory: str, injectors: Injectors) -> None:
         self._cluster = cluster
         self._directory = directory
         self._injectors = injectors
-        self._monitor = monitor
         self._found: dict[str, str] | None = None
 
     def collect(self) -> dict[str, str]:
@@ -69,7 +68,7 @@ class OwnErrors:
             self._cluster.on_each_host(read, raises=False)
             self._found = dict(sorted(found.items()))
             for sentence in self._found.values():
-                self._monitor.announce(sentence)
+                warn(sentence)  # not as progress, which a first boot and --quiet hide
         return self._found
 
     def _read(self, host: str) -> str:
