@@ -271,8 +271,6 @@ class RunOp(msgspec.Struct):
     """Promise -> why it is not judged, or how its bound is calculated; for messages."""
     default_faults: bool = False
     """Whether the user chose neither a schedule nor kinds of fault.  The run must then judge a failover."""
-    own_errors: dict[str, str] = {}
-    """Host -> the error with which one of Onethrone's own processes failed there."""
     impossible_faults: dict[str, str] = {}
     """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
     scenarios: dict[str, list[str]] = {}
@@ -904,6 +902,8 @@ class End(msgspec.Struct):
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
     disturbed: dict[str, str] = {}
     """Host -> how an instrument of ours changed what its server does."""
+    own_errors: dict[str, str] = {}
+    """Host -> the error with which one of Onethrone's own processes failed there."""
     impossible_faults: dict[str, str] = {}
     """Kind of fault -> why it was left out, where that showed only once the servers ran."""
     latency: dict[str, Any] = {}
