@@ -62,8 +62,11 @@ _PAIRS = (
     re.compile(rf"(?<![\w.-])-{{0,2}}{_NAME}=(?={_BARE})"),
     re.compile(rf"(?<!\S)--?{_NAME}[ \t]++{_BARE}"),
     re.compile(rf"(?<!\$)[{{,][ \t]*+{_NAME}:[ \t]*+{_BARE}"),
+    re.compile(rf"{_LINE}{_NAME}:[ \t]*+[>|][+-]?\n[ \t]++(?P<value>\S{{1,999}}+)$", re.MULTILINE),
+    re.compile(rf"<{_NAME}>(?P<value>[^\s<]{{1,999}}+)</"),
+    re.compile(rf"""\bname=["']{_NAME}["'][ \t]++value={_QUOTED}"""),
 )
-"""The ways in which command lines, INI, YAML and JSON give a name its value."""
+"""The ways in which command lines, INI, YAML, JSON and XML give a name its value."""
 _FORMS = (
     ("private_key", re.compile(rf"(?P<value>{sources.KEY_BLOCK})")),
     ("password", re.compile(r"""://[\w.%+-]{0,99}:(?P<value>[^\s"'/]{1,999})@""")),
@@ -73,6 +76,16 @@ _FORMS = (
         re.compile(r"""(?<!\S)(?:-u|--user)[ =]["']?(?P<user>[\w.@-]+):(?!(?P=user)\b|\d{1,5}\b)(?P<value>[^\s"']+)"""),
     ),
     ("password", re.compile(r"""-cli [^\n|;&]{0,200}?(?<= )-a ["']?(?P<value>[^\s"']+)""")),
+    # Redis: Sentinel's password for a primary, and a user in an ACL.
+    ("password", re.compile(r"""\bauth-pass +\S+ +["']?(?P<value>[^\s"'$%\\][^\s"'\\]{0,999})""")),
+    ("password", re.compile(r"""(?i)\b(?:set)?user \S+ on >(?P<value>[^\s"'$][^\s"']{0,999})""")),
+    # SQL, and MySQL's clients.
+    ("password", re.compile(r"(?:\bPASSWORD|(?i:\bidentified by)) +'(?P<value>[^\s']{1,999})'")),
+    ("password", re.compile(r"""\b(?:mysql|mariadb)[\w-]* [^\n|;&]{0,200}?(?<= )-p["']?(?P<value>[^\s"'$]{1,999})""")),
+    # The users in a JAAS file of ZooKeeper or Kafka.
+    ("password", re.compile(r'(?<!\S)user_(?!name\b|id\b|agent\b)\w+="(?P<value>[^\s"]{1,999})"(?=;|\s+user_\w+=")')),
+    ("webhook", re.compile(r"hooks\.slack\.com/services/\w+/\w+/(?P<value>\w+)")),
+    ("signature", re.compile(r"(?i)[?&](?:X-(?:Amz|Goog)-Signature|sig)=(?P<value>[\w%+/=-]+)")),
     ("token", re.compile(r"(?:https?|nats)://(?P<value>[\w.~-]{16,999})@")),
     ("token", re.compile(r"Authorization: *(?:Bearer|Basic) +(?P<value>[\w+/=.~-]{8,})", re.IGNORECASE)),
     (
@@ -140,7 +153,7 @@ def find(text: str, *, is_code: bool = False) -> list[Found]:
 
 
 def _has_reference(value: str) -> bool:
-    return bool(re.search(r"\{[\w.]*\}|\$[{(]|^\$\w+$|^%\w$|<left-out ", value))
+    return bool(re.search(r"\{[\w.]*\}|\$[{(]|^\$\w+$|^%\w$|<left-out\b", value))
 
 
 def _is_literal(match: re.Match[str], is_code: bool) -> bool:
