@@ -44,7 +44,7 @@ from onethrone.harness.results.recorder import Recorder, Report
 from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time
 from onethrone.harness.systems.containers import Condition
 from onethrone.harness.systems.interface import ServerSpec
-from onethrone.harness.systems.logs.log_parsing import last_errors, printable, without_numbers
+from onethrone.harness.systems.logs.log_parsing import exit_reason, last_errors, printable, without_numbers
 from onethrone.harness.systems.services import uses
 
 AWAITED: dict[Condition, str] = {
@@ -372,14 +372,22 @@ class StartOrder:
             if progress.why_unstarted:
                 hints.append(progress.why_unstarted)
             elif progress.exits and not progress.completed and (host in self._services or not progress.is_gone):
-                words = "".join(f": {printable(line)}" for line in self._last_exit(host).last_lines[:1])
-                hints.append(f"{self._label(host)} has exited {plural(progress.exits, 'time')}{words}")
+                hint = f"{self._label(host)} has exited {plural(progress.exits, 'time')}"
+                reason = self._why_exited(host)
+                hints.append(f"{hint}: {reason}" if reason else hint)
             elif progress.started and host in self._checked and not progress.was_healthy:
                 hints.append(f"the health check of {self._label(host)} never passed: {progress.health_output}")
             elif progress.started and host in self._services:
                 words = "".join(f"; its last line: {printable(line)[:300]}" for line in self._output(host)[-1:])
                 hints.append(f"{self._label(host)} {'has completed' if progress.completed else 'runs'}{words}")
         return hints
+
+    def _why_exited(self, host: str) -> str:
+        """The line that best explains the host's last exit.  The very last line is often the end of a usage text."""
+        stopped = self._last_exit(host)
+        if stopped.code and (reason := exit_reason(self._output(host))):
+            return reason
+        return printable(next(iter(stopped.last_lines), ""))
 
     def _last_exit(self, host: str) -> Stopped:
         return self._progress[host].last_exit or Stopped()

@@ -335,3 +335,12 @@ def test_a_job_that_fails_ends_the_run_with_its_last_lines(tmp_path: Path) -> No
     assert not [
         op for op in read(latest_run(tmp_path)) if op.process == "nemesis" or (op.process, op.f) == ("n1", "started")
     ]
+
+
+def test_a_restart_loop_is_explained_by_its_error_and_not_by_the_usage_text_after_it(tmp_path: Path) -> None:
+    run = Run(tmp_path)
+    run.output = ["flag provided but not defined: -x", "Usage:", "  Run the proxy."]
+    event = {"event": "stopped", "how": "exit", "code": 2, "restarts": True, "last_lines": run.output[-1:]}
+    with contextlib.closing(run.recorder):
+        run.order.on_event("n4", event)
+    assert run.order.hints() == ["the service job has exited 1 time: flag provided but not defined: -x"]
