@@ -69,8 +69,9 @@ _OF_THE_CLUSTER = re.compile(
 """Servers also check the names and the certificates of clients and of other datacenters, which move no leader."""
 _OF_OTHERS = re.compile(
     r"[Cc]heck (?:is now|socket)|\bcheck=|Slow query|on client endpoint| - cid:\d|client\.(?:alloc|driver)"
+    r"|Reconciler error"
 )
-"""Lines about the services that a server checks or runs, and about its clients."""
+"""Lines about the services that a server checks, runs or reconciles, and about its clients."""
 _NAME = re.compile(
     r"(?:\blookup (?:for host )?|UnknownHostException: |resolve (?:hostname|host|address):? |host name |host="
     r"|address for )"

@@ -109,6 +109,7 @@ def test_every_reader_shows_a_full_disk(system: str, tmp_path: Path) -> None:
         ("client-go", LOCK + "dial tcp 192.0.2.1:443: connect: connection refused", "store-lost", ["refuse"]),
         ("client-go", LOCK + "dial tcp: lookup api.test on 192.0.2.1:53: no such host", "unresolved", ["dns"]),
         ("client-go", LOCK + "x509: certificate has expired or is not yet valid", "bad-certificate", []),
+        ("client-go", '"Reconciler error" err="write /backup/a: no space left on device"', "resigned", []),
         ("client-go", LOCK + 'leases "x" is forbidden: User "a" cannot get', "refused", []),
     ],
 )
