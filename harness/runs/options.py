@@ -95,7 +95,7 @@ def plan_of(
         changes = supplies.other_settings(changes, toml_document.read(source.plan_file, plans.Plan), own)
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
-    plan = _with_compose_file(plan, options, resources, dry_run)
+    plan = _with_compose_file(plan, options | {"settings": changes}, resources, dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _checked(with_settings(_with_service_names(plan), changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
