@@ -29,6 +29,8 @@ from onethrone.checker.schema import CpuWait
 
 STALL_SHARE = 3 / 4
 """The share of the time that a cluster loses during a stall, at least."""
+GAP_MAX_NS = 100_000_000
+"""A stall goes on across a shorter break.  The times of reports are inexact, so consecutive ones rarely touch."""
 
 
 class CpuDelay(NamedTuple):
@@ -49,6 +51,7 @@ class _Period(NamedTuple):
 
     lost_share: float
     lost_ns: float
+    length_ns: int
 
 
 def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
@@ -63,13 +66,21 @@ def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
         if op.process in involved and since < op.time and op.time - op.value.span_ns < until
     ]
     periods = list(_periods(reports, times))
-    stalls = 0
-    for is_severe, consecutive in groupby(periods, lambda period: period.lost_share >= STALL_SHARE):
-        severe_ns = sum(period.lost_ns for period in consecutive)
-        if is_severe and severe_ns > 0 and severe_ns >= table.run.detection_ns:
-            stalls += 1
+    stalls = sum(1 for lost_ns in _severe_losses(periods) if lost_ns > 0 and lost_ns >= table.run.detection_ns)
     waiting = sorted({str(op.process) for op in reports}, key=table.run.sid)
     return CpuDelay(waiting, round(sum(period.lost_ns for period in periods)), stalls)
+
+
+def _severe_losses(periods: list[_Period]) -> Iterator[float]:
+    """Yields the time that was lost in each stretch that may be a stall."""
+    lost_ns = 0.0
+    for is_severe, consecutive in groupby(periods, lambda period: period.lost_share >= STALL_SHARE):
+        if is_severe:
+            lost_ns += sum(period.lost_ns for period in consecutive)
+        elif sum(period.length_ns for period in consecutive) >= GAP_MAX_NS:
+            yield lost_ns
+            lost_ns = 0.0
+    yield lost_ns
 
 
 def _with_dependencies(table: Table, hosts: frozenset[str]) -> frozenset[str]:
@@ -82,7 +93,7 @@ def _periods(reports: list[Op], times: Intervals) -> Iterator[_Period]:
     spans = {number: Intervals([(op.time - op.value.span_ns, op.time)]) for number, op in enumerate(reports)}
     shares = sweep(spans, lambda numbers: _lost_share([reports[number].value for number in sorted(numbers)]))
     for since, until, share in shares:
-        yield _Period(share, share * times.within(since, until).length_ns)
+        yield _Period(share, share * times.within(since, until).length_ns, until - since)
 
 
 def _lost_share(reports: list[CpuWait]) -> float:

@@ -49,6 +49,15 @@ def test_a_missed_deadline_is_inconclusive_as_far_as_the_waits_explain_it(
     assert answer(judged(story, tmp_path)) == expected
 
 
+@pytest.mark.parametrize(("gap_ns", "expected"), [(20_000, "starved"), (150_000_000, "no-leader")])
+def test_a_stall_goes_on_across_the_small_gaps_between_reports(gap_ns: int, expected: str, tmp_path: Path) -> None:
+    story, span_ns = outage(7), 200_000_000
+    value = {"span_ns": span_ns, "ran_ns": 20_000_000, "waited_ns": 180_000_000}  # alone, too short for a stall
+    for number in range(1, 9):
+        story.add("n3", "info", "cpu-wait", value, at=3 + number * (span_ns + gap_ns) / 1e9)
+    assert answer(judged(story, tmp_path)) == expected
+
+
 def test_the_reason_says_who_waited_for_how_long_and_what_to_do(tmp_path: Path) -> None:
     story = outage(4)
     story.wait_for_cpu("n1 n3", 3, 5)

@@ -76,13 +76,16 @@ def explained_by_cpu_waits(case: Case, wait: Wait, bound: float) -> float:
         slowest = max((one["waited_ns"] / (one["waited_ns"] + one["ran_ns"]) for one in now), default=0)
         return float(min(together, slowest))
 
-    explained = 0.0
-    for is_severe, ticks in groupby(wait, lambda tick: lost_share(tick) >= 0.75):
+    explained, stretches = 0.0, [0.0]
+    for is_severe, group in groupby(wait, lambda tick: lost_share(tick) >= 0.75):
+        ticks = list(group)
         lost = sum(lost_share(tick) * length([tick]) for tick in ticks)
         explained += lost
-        if is_severe and lost >= case.detection:
-            explained += bound
-    return explained
+        if is_severe:
+            stretches[-1] += lost
+        elif ticks[-1].moment.until - ticks[0].moment.since >= SECOND / 10:  # a shorter break ends no stall
+            stretches.append(0.0)
+    return explained + bound * len([lost for lost in stretches if lost > 0 and lost >= case.detection])
 
 
 def harshly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wait]:
