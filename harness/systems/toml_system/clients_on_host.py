@@ -401,10 +401,16 @@ def listen(commands: Commands) -> None:
                     connection.close()
 
 
+def _interrupt_once(*_: object) -> NoReturn:
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
 def main(config_path: str) -> NoReturn:
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    threading.Thread(target=listen, args=(Commands(config_path),), daemon=True).start()
-    with contextlib.suppress(KeyboardInterrupt):
+    commands = Commands(config_path)
+    with contextlib.suppress(KeyboardInterrupt):  # outside this block, it would be recorded as a crash
+        signal.signal(signal.SIGTERM, _interrupt_once)
+        threading.Thread(target=listen, args=(commands,), daemon=True).start()
         sys.stdin.read()
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
     with Client.lock:

@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -209,3 +210,14 @@ def test_a_client_that_has_hung_up_is_nobody() -> None:
         assert clients_on_host.peer_uids([connection]) == {connection: os.geteuid()}
         client.close()
         assert clients_on_host.peer_uids([connection]) == {}
+
+
+def test_stopping_the_clients_while_they_start_is_no_crash_of_ours(tmp_path: Path) -> None:
+    """This happens whenever a server exits right after its start."""
+    config = tmp_path / "commands.json"
+    os.mkfifo(config)  # it keeps the program in the middle of its start
+    argv = [sys.executable, "-m", clients_on_host.__name__, str(config)]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE) as clients, config.open("w"):
+        clients.terminate()
+        clients.wait(30)
+    assert not (tmp_path / commands_on_host.OWN_ERRORS).exists()
