@@ -101,6 +101,8 @@ class Bounds(msgspec.Struct):
     stepping_down_s: Bound | None = None
     boot_s: Bound | None = None
     """From a server's start to its first report."""
+    restart_s: Bound | None = None
+    """A longer time for that, if `--start-timeout` or a health check allows one."""
     detection_s: Bound | None = None
     """The shortest silence that can trip the system's failure detector."""
     availability_s: Bound | None = None
@@ -389,8 +391,13 @@ class RunOp(msgspec.Struct):
 
     @property
     def boot_ns(self) -> int:
-        """The bound from a server's start to its first report, in nanoseconds."""
+        """The boot time that the system declares, in nanoseconds.  A fault explains a crash for no longer than this."""
         return round((BOOT_S if self.bounds.boot_s is None else self.bounds.boot_s) * 1e9)
+
+    @property
+    def boot_deadline_ns(self) -> int:
+        """How long a server may take from its start to its first report, in nanoseconds."""
+        return max(self.boot_ns, round((self.bounds.restart_s or 0) * 1e9))
 
     @property
     def client_timeout_ns(self) -> int:

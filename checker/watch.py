@@ -80,7 +80,7 @@ def longest_clock_ns(run: RunOp) -> int:
 
 def longest_wait_ns(run: RunOp) -> float:
     """How long a wait may last, whatever excuses there are."""
-    return PAST_BOUND * run.boot_ns + 3 * longest_clock_ns(run)
+    return PAST_BOUND * run.boot_deadline_ns + 3 * longest_clock_ns(run)
 
 
 class Watch(ABC):
@@ -212,7 +212,7 @@ class ConvergenceWatch(Watch):
         duties = [(group, duty) for group in groups for duty, _ in _duties(group)]
         if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
             duties.append((table.written, duty))
-        boots = [boot.after(round(PAST_BOUND * run.boot_ns)) for group in groups for boot in _boots(group)]
+        boots = [boot.after(round(PAST_BOUND * run.boot_deadline_ns)) for group in groups for boot in _boots(group)]
         is_joining = now_ns < max([_replicas_settle_at(table), *boots])
         if is_joining or any(clock_runs(group, duty, now_ns) for group, duty in duties):
             return ""

@@ -148,5 +148,7 @@ def ready_at(table: Table, faults: View, host: str, since: int) -> int:
     starts = _boots(table, faults, host)
     position = bisect_right(starts, since, key=attrgetter("latest"))
     last_and_next = [op.latest for op in starts[max(0, position - 1) : position + 1]]
-    boots = (time + table.run.boot_ns for time in last_and_next if time <= retries_at + lease_of(table).takeover_ns)
+    boots = (
+        time + table.run.boot_deadline_ns for time in last_and_next if time <= retries_at + lease_of(table).takeover_ns
+    )
     return max([retries_at, *boots])

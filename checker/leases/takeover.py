@@ -105,7 +105,7 @@ def _harsh_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Du
 def _duties_of_store(table: Table, since: int, until: int) -> Iterator[Duty]:
     """Applies rule 5 to the store."""
     run, takeover_ns = table.run, lease_of(table).takeover_ns
-    steps, own_ns = _steps(table, "sure").gaps(since, until), run.boot_ns + run.convergence_ns
+    steps, own_ns = _steps(table, "sure").gaps(since, until), run.boot_deadline_ns + run.convergence_ns
     short = Intervals(span for span in steps if span[1] - span[0] <= max(own_ns, takeover_ns)) & _store_is_due(table)
     between, doubts = Intervals(short.gaps(since, until)), [Doubt(NO_STORE, ("wait",))]
     yield Duty(frozenset(run.ensemble), since, until, 2 * max(own_ns, takeover_ns), paused=between, doubts=doubts)

@@ -128,7 +128,7 @@ class TakeoverWatch(Watch):
         return f"{acting[0]} still acts" if acting else "nobody has taken over in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        lease, store_ns = lease_of(self._live.table), PAST_BOUND * (run.boot_ns + run.convergence_ns)
+        lease, store_ns = lease_of(self._live.table), PAST_BOUND * (run.boot_deadline_ns + run.convergence_ns)
         longest_ns = max(lease.takeover_ns, lease.tail_ns + lease.tolerance_ns) + MARGIN_NS
         return self._backoff_ns() + 2 * store_ns + 4 * longest_ns
 
@@ -158,7 +158,7 @@ class TakeoverWatch(Watch):
         if any(fault.steps[-1].answer is None for fault in table.faults):
             return ""
         if _awaits_store(table):
-            duty = Duty(_now(table).store, step_at, FOREVER, run.boot_ns + run.convergence_ns)
+            duty = Duty(_now(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
             return "" if clock_runs(table, duty, now_ns) else BOUND
         outcome = CONVERGED if self._has_taken_turns(table) else self._await_candidates(table, now_ns)
         if outcome == CONVERGED and self._unready and not table.faults_at(LAST):

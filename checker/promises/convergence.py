@@ -187,10 +187,10 @@ def _gave_up(table: Table, host: str) -> Intervals:
 
 
 def _slow_boots(table: Table) -> Iterator[Reason]:
-    bound = f"bound {seconds(table.run.boot_ns)} s"
+    bound = f"bound {seconds(table.run.boot_deadline_ns)} s"
     for host in table.run.ensemble if table.group is None else table.run.voters:
         boot_ns = max((boot.length_ns for boot in boots(table, host)), default=0)
-        if boot_ns > table.run.boot_ns:
+        if boot_ns > table.run.boot_deadline_ns:
             yield Reason(
                 "slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({bound})", (host,)
             )

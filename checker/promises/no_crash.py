@@ -296,15 +296,16 @@ def _judge_last_boot(table: Table, findings: Findings, host: str) -> None:
     until = table.judged_until
     boot = next((boot for boot in convergence.boots(table, host) if until - 1 in boot), NEVER)
     has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)
-    if boot.length_ns <= table.run.boot_ns or not has_served or until - 1 in _damaged(table, host):
+    if boot.length_ns <= table.run.boot_deadline_ns or not has_served or until - 1 in _damaged(table, host):
         return
     duty = Duty(frozenset([host]), max(boot.spans[-1][0], _healed_at(table)), until, table.run.convergence_ns)
     if any(op.server == host and op.type == "ok" and op.time > duty.since for op in table.record.clients):
         return
     for wait in [wait for wait in mild_waits(table, duty) if wait.is_overdue][-1:]:
         if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
+            deadline_s = seconds(table.run.boot_deadline_ns)
             message = (
-                f"{host} had not started after {seconds(boot.length_ns)} s (bound {seconds(table.run.boot_ns)} s), "
+                f"{host} had not started after {seconds(boot.length_ns)} s (bound {deadline_s} s), "
                 f"even with all faults healed, and kept reporting {reported_errors.quote(errors)}"
             )
             ops = [own[-1].index for own in errors.values()]

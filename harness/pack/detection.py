@@ -78,12 +78,17 @@ _FORMS = (
     ("password", re.compile(r"""-cli [^\n|;&]{0,200}?(?<= )-a ["']?(?P<value>[^\s"']+)""")),
     # Redis: Sentinel's password for a primary, and a user in an ACL.
     ("password", re.compile(r"""\bauth-pass +\S+ +["']?(?P<value>[^\s"'$%\\][^\s"'\\]{0,999})""")),
+    ("password", re.compile(r"""(?i)\bsentinel +sentinel-pass +["']?(?P<value>[^\s"']+)""")),
     ("password", re.compile(r"""(?i)\b(?:set)?user \S+ on >(?P<value>[^\s"'$][^\s"']{0,999})""")),
     # SQL, and MySQL's clients.
     ("password", re.compile(r"(?:\bPASSWORD|(?i:\bidentified by)) +'(?P<value>[^\s']{1,999})'")),
     ("password", re.compile(r"""\b(?:mysql|mariadb)[\w-]* [^\n|;&]{0,200}?(?<= )-p["']?(?P<value>[^\s"'$]{1,999})""")),
     # The users in a JAAS file of ZooKeeper or Kafka.
     ("password", re.compile(r'(?<!\S)user_(?!name\b|id\b|agent\b)\w+="(?P<value>[^\s"]{1,999})"(?=;|\s+user_\w+=")')),
+    ("password", re.compile(r"""\bmongo(?:sh)? [^\n|;&]{0,200}?(?<= )-p ["']?(?P<value>[^\s"';-][^\s"';]*)""")),
+    # The default value of a shell or Compose variable.
+    ("password", re.compile(r"""\$\{\w{0,60}(?:PASSWORD|SECRET):-(?P<value>[^\s"'$}]{1,999})\}""")),
+    ("token", re.compile(r"(?i)\bX-\w{1,30}-Token: *(?P<value>[\w+/=.~-]{4,})")),
     ("webhook", re.compile(r"hooks\.slack\.com/services/\w+/\w+/(?P<value>\w+)")),
     ("signature", re.compile(r"(?i)[?&](?:X-(?:Amz|Goog)-Signature|sig)=(?P<value>[\w%+/=-]+)")),
     ("token", re.compile(r"(?:https?|nats)://(?P<value>[\w.~-]{16,999})@")),

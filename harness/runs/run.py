@@ -432,7 +432,8 @@ class _Run:
         value |= self.about_draw
         timeout = boot_timeout.of_run(self.plan, system, cluster)
         value["start_timeout_s"] = timeout.total_s
-        value["bounds"]["boot_s"] = max(value["bounds"]["boot_s"], timeout.restart_s)
+        if timeout.restart_s > value["bounds"]["boot_s"]:
+            value["bounds"]["restart_s"] = timeout.restart_s
         if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
@@ -547,7 +548,7 @@ class Phases:
     @property
     def boot_s(self) -> float:
         """How long a server may take to restart."""
-        return self.run_op.boot_ns / 1e9
+        return self.run_op.boot_deadline_ns / 1e9
 
     @property
     def servers(self) -> Sequence[str]:

@@ -345,6 +345,7 @@ def rebooted(story: Story, hosts: tuple[str, ...], boot_s: float) -> None:
         (EVERYONE, 15, {}, "valid"),
         (EVERYONE, 15.1, {}, "slow-boot"),
         (EVERYONE, 15.1, {"boot_s": 30}, "valid"),
+        (EVERYONE, 15.1, {"restart_s": 30}, "valid"),
     ],
 )
 def test_a_server_that_boots_is_down_for_a_bounded_time(

@@ -115,7 +115,7 @@ class LeaseRules:
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """The store elects its leader, an old lease runs out, and a candidate takes over."""
-        store_s = (run.boot_ns + longest_clock_ns(run)) / 1e9
+        store_s = (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
         return store_s + PAST_BOUND * (self._lease.duration_s + (run.lease or self._lease).takeover_s)
 
     def describe_end(self, monitor: ClusterMonitor) -> str:

@@ -108,7 +108,7 @@ class ServerRules:
         return RunWatch(ConvergenceWatch(self._profile.timing.detect_s, REPORT_LAG_S), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
-        return (run.boot_ns + longest_clock_ns(run)) / 1e9
+        return (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
 
     def describe_end(self, monitor: ClusterMonitor) -> str:
         return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else ""

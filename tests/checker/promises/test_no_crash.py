@@ -254,6 +254,14 @@ def test_a_server_that_reports_no_rejoining_is_excused_for_one_boot(
     assert answer(judged(story, tmp_path)) == expected
 
 
+def test_a_long_start_timeout_excuses_no_later_crash(tmp_path: Path) -> None:
+    story = led(unjudged=["convergence"], bounds={"boot_s": 15, "restart_s": 180})
+    story.fault("f1", "some", [{"disk": ["n1"]}], begin=5, end=7)
+    exits(story, ERROR, 70)
+    story.started("n1", at=71)
+    assert answer(judged(story, tmp_path)) == "crash"
+
+
 @pytest.mark.parametrize(("error_s", "expected"), [(0.001, "crash"), (0.2, "valid")])
 def test_a_later_kill_hides_no_crash_unless_it_may_have_come_first(
     error_s: float, expected: str, tmp_path: Path

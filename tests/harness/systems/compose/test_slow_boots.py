@@ -116,4 +116,4 @@ def test_a_health_check_allows_a_slow_boot_and_a_slow_restart(served: Registry) 
         claims.convergence = "3s"
     """)
     assert_valid_unless_starved(run(KILL_ONE, "toy.toml"), RESULTS)
-    assert run_op()["bounds"]["boot_s"] == 100
+    assert run_op()["bounds"]["restart_s"] == 100
