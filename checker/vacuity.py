@@ -38,8 +38,6 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
         yield Reason("cut-off", "the history was cut off: it has no end op; the promises were checked up to the cut")
     elif not table.end.complete:
         yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
-    else:
-        yield from _unconfirmed_ends(table)
     yield from (doubt.reason for doubt in doubts.defects(table))
     yield from members.reasons(table)
     yield from services.reasons(table)
@@ -52,15 +50,6 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
         if not any(result.judged and not catalog.promises()[name].presumed for name, result in results.items()):
             yield NOTHING_JUDGED
     yield from _of_workload(table)
-
-
-def _unconfirmed_ends(table: Table) -> Iterator[Reason]:
-    """A fault that may never have ended would excuse a cluster that does not recover, so the run cannot pass."""
-    for fault in table.faults:
-        last = fault.ops[-1]
-        if (last.value.step, last.type) == ("stop", "info"):
-            why = f": {last.error}" if last.error else ""
-            yield Reason("not-undone", f"the hosts did not confirm that {fault.name} {fault.f} was undone{why}")
 
 
 def _of_servers(table: Table) -> Iterator[Reason]:

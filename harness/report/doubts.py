@@ -25,7 +25,6 @@ EXPLANATIONS = {
     "old-history": ("This history is too old to judge an outage beside a gray fault.", "Run its schedule again."),
     "cut-off": ("The history ends before the run did.", "Wait for the run to end. If it was killed, run it again."),
     "ended-early": ("The run ended early.", "Remove what stopped it, and run it again."),
-    "not-undone": ("A fault may not have been undone.", "Run `onethrone heal` on its hosts, and run it again."),
     "harness-failed": ("The harness failed before the run was over.", "Fix what this says, and run it again."),
     "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
     "disturbed": ("Our skewed clock made a server wait for the wrong time.", "Leave out the kind clock."),

@@ -194,7 +194,11 @@ class Application(NamedTuple):
     sessions: Clients
 
     def proxy(self) -> tuple[str, list[int]]:
-        """The name and the ports in `via`, such as "haproxy" and [5000, 5001].  Without a proxy, there are no ports."""
+        """Splits `via` into its parts.
+
+        Returns:
+            The proxy's name and its ports, such as "haproxy" and [5000, 5001].  Without a proxy, there are no ports.
+        """
         name, _, ports = self.via.partition(":")
         return name, [int(port) for port in ports.split(",") if port.isdecimal()]
 

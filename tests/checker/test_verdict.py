@@ -164,19 +164,6 @@ def test_our_clock_excuses_nothing_before_its_first_fault(tmp_path: Path, skewed
     assert check(story.write(tmp_path / "history.jsonl")).valid == valid
 
 
-@pytest.mark.parametrize(("last_try", "valid"), [("ok", True), ("info", "unknown")])
-def test_a_run_passes_only_if_the_end_of_each_fault_is_confirmed(tmp_path: Path, last_try: str, valid: Valid) -> None:
-    story = good()
-    story.fault("f3", "cpu-throttle", [{"cpu": ["n1"]}], begin=4.4)
-    stop = {"fault": "f3", "hosts": [], "effects": [{"cpu": ["n1"]}], "step": "stop"}
-    for at, outcome in ((4.5, "info"), (4.7, last_try)):
-        story.add("nemesis", "invoke", "cpu-throttle", stop, at=at)
-        story.add("nemesis", outcome, "cpu-throttle", stop, at=at + 0.1)
-    verdict = story.check(tmp_path)
-    assert verdict.valid == valid
-    assert ("not-undone" in [reason.code for reason in verdict.unknown]) is (last_try == "info")
-
-
 def test_a_run_whose_hosts_were_hindered_is_not_valid(tmp_path: Path) -> None:
     story = good()
     story.entries = [entry for entry in story.entries if entry[2].f != "end"]

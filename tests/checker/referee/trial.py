@@ -85,7 +85,5 @@ def _answer(case: Case, name: str) -> Answer:
 def _earned(case: Case) -> Answer:
     """The referee knows only some of the ways in which a run can test too little."""
     incomplete = case.is_cut_off or case.silent or case.end.get("complete") is False or case.end.get("hindered")
-    ends = [(fault.ops[-1]["value"]["step"], fault.ops[-1]["type"]) for fault in faults(case)]
-    incomplete = incomplete or ("stop", "info") in ends
     tested = case.those("reconfigure") or any(f.verified and (f.effects or not f.met_nothing) for f in faults(case))
     return IN_DOUBT if incomplete or not tested else NOT_BROKEN

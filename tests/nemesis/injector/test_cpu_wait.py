@@ -67,7 +67,7 @@ IN_THREADS = "import threading; threading.Thread(target=lambda: any(iter(int, 1)
 
 
 @pytest.mark.parametrize("script", [SPIN, f"exec {sys.executable} -c '{IN_THREADS}'", "while :; do /bin/true; done"])
-def test_a_real_process_beside_busy_loops_waits_most_of_the_time(script: str, spawn: Spawn) -> None:
+def test_a_real_process_beside_busy_loops_waits_whenever_it_does_not_run(script: str, spawn: Spawn) -> None:
     for _ in range(3):
         spawn(SPIN)
     pid = spawn(script)
@@ -75,7 +75,8 @@ def test_a_real_process_beside_busy_loops_waits_most_of_the_time(script: str, sp
     wait_for(lambda: linux.total_cpu_ticks(pid) - before.process_ticks[0] >= 10, "it has had some CPU time")
     report = wait_between(before, take_sample([pid]))
     assert report is not None
-    assert report["waited_ns"] > report["span_ns"] / 2
+    # How much CPU time it gets is up to the scheduler.  But it never sleeps, so it has waited for the rest.
+    assert report["waited_ns"] > (report["span_ns"] - report["ran_ns"]) / 2
 
 
 def test_a_stopped_process_does_not_wait_for_a_cpu(spawn: Spawn) -> None:

@@ -118,7 +118,7 @@ def test_a_mistake_in_the_table_is_refused(line: str, message: str, tmp_path: Pa
         ("nats", "many leaders"),
         ("etcd/elektion_ms=5", "elektion_ms"),
         ("etcd/election_ms=-1", "election_ms"),
-        ("etcd@3.2.17", "no JSON log"),
+        ("etcd@3.2.17", "older than 3.4"),
         ("zookeeper@3.9.3", "releases are not fetched"),
     ],
 )
