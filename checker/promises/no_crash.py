@@ -9,6 +9,7 @@ system may report no followers, that lasts at most `boot_s` from its first state
 The rules.  The first that applies to an exit decides:
 
 1.  It is ours if we asked for it, if a kill may have caused it, or if it may be part of our shutdown.
+    Nor is an exit judged that a restart policy handles, if the set-up failed.
 2.  It is explained during a fault of the server's data or own name, and while its disk is `broken`.
 3.  It is by design if the system declares it, and a fault that permits it is at most `boot_s` ago, or the run ends.
 4.  A server that may be no member is free to exit.
@@ -113,12 +114,21 @@ def _exits(table: Table, host: str) -> Iterator[Exit]:
         elif was_asked or _may_be_kill(table, op, previous_at):
             ours_at = op.time
             yield Exit(op, "ours")
-        elif _may_be_shutdown(table, op):
+        elif _may_be_shutdown(table, op) or _is_during_failed_setup(table, op):
             yield Exit(op, "ours")
         else:
             is_rejoining = ours_at is not None and op.time <= _rejoined_at(table, host, ours_at)
             yield Exit(op, _cause(table, op, previous_at, is_rejoining or op.time in _after_kills(table, host)))
         previous_at = op.time if op.f == "stopped" else previous_at
+
+
+def _is_during_failed_setup(table: Table, op: Op) -> bool:
+    """Whether a server exited, to be restarted by its policy, in a run that never got past its set-up.
+
+    The controller leaves such exits out of the history, but one may arrive just after it has given up.
+    """
+    has_begun = any(phase.value.phase != "end" for phase in table.ops("phase"))
+    return op.value.restarts and not has_begun and table.end is not None and not table.end.complete
 
 
 def _reports(table: Table, host: str) -> list[list[Op]]:

@@ -254,6 +254,18 @@ def test_a_server_that_reports_no_rejoining_is_excused_for_one_boot(
     assert answer(judged(story, tmp_path)) == expected
 
 
+@pytest.mark.parametrize(("restarts", "broken"), [(True, []), (False, ["no-crash"])])
+def test_an_exit_during_a_failed_setup_is_no_crash_if_a_policy_restarts_it(
+    restarts: bool, broken: list[str], tmp_path: Path
+) -> None:
+    story = Story(3)
+    del story.entries[1:]  # only the op `run` stays, because no phase began and no server came up
+    exits(story, ERROR | {"restarts": restarts}, 3)
+    story.phase("end", at=3.1)
+    story.add("controller", "info", "end", {"complete": False, "reason": "a set-up job failed"}, at=3.2)
+    assert check(story.write(tmp_path / "history.jsonl")).broken == broken
+
+
 def test_a_long_start_timeout_excuses_no_later_crash(tmp_path: Path) -> None:
     story = led(unjudged=["convergence"], bounds={"boot_s": 15, "restart_s": 180})
     story.fault("f1", "some", [{"disk": ["n1"]}], begin=5, end=7)

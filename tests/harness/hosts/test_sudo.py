@@ -47,7 +47,7 @@ def left_on(lab: Lab, host: str) -> dict[str, str]:
         checks = {
             "files": "find /var/lib/onethrone /tmp /var/tmp /home /run -mindepth 1 -newer /root/sudo/made",
             "shared memory": "ls /dev/shm",
-            "processes": "ps -eo user=,args= | grep -E 'onethrone|pyz|nft -i' | grep -vE 'grep|supervisor serve'",
+            "processes": "ps -eo user=,args= | grep -E 'onethrone|pyz|nft -i' | grep -vE 'grep|resolver.py'",
             "rules": "nft list tables",
         }
         outputs = {

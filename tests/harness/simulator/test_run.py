@@ -230,7 +230,7 @@ GROUPS = SimulatorSettings(groups=((1, 2, 3), (4, 5, 6), (7, 8, 9)), weights={9:
 
 @pytest.mark.slow
 def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_them(tmp_path: Path) -> None:
-    run = simulate(2, servers=9, settings=GROUPS, save_to=tmp_path)
+    run = simulate(3, servers=9, settings=GROUPS, save_to=tmp_path)
     assert run.valid is True
     quorums = [
         set(op.value["evidence"]["votes"])
