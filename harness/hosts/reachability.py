@@ -156,9 +156,13 @@ def recheck(
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
 ) -> Reachability:
-    """Test the chosen addresses again.  The servers have to be stopped, so that their ports are free."""
+    """Test the chosen addresses again.  The servers have to be stopped, so that their ports are free.
+
+    A port that their own closed connections still block is skipped.  That is no problem of the host, and reporting it
+    would excuse the servers' failures.
+    """
     options = {name: addresses[name][:1] for name in remotes}
-    return _choose_addresses(addresses, _ConnectivityTest(remotes, options, ports, privilege))
+    return _choose_addresses(addresses, _ConnectivityTest(remotes, options, ports, privilege, after_servers=True))
 
 
 # ---- addresses -------------------------------------------------------------------------------------------------------
@@ -240,7 +244,9 @@ class _ConnectivityTest:
         options: Mapping[str, Sequence[str]],
         ports: Sequence[ServerPort],
         privilege: Mapping[str, str],
+        after_servers: bool = False,
     ) -> None:
+        self._harmless_codes = {0, reachability_on_host.LINGERING} if after_servers else {0}
         self.problems_by_address: dict[str, dict[str, list[ReachabilityProblem]]] = {
             name: {address: [] for address in options[name]} for name in remotes
         }
@@ -303,10 +309,10 @@ class _ConnectivityTest:
             codes = dict(zip(self._listeners[name], reply["listen"], strict=True))
             listening[name] = [listener for listener, code in codes.items() if not code]
             for listener, code in codes.items():
-                if code:
+                if code not in self._harmless_codes:
                     self.problems_by_address[name][listener.address].append(_cannot_listen(listener, code))
             for listener, code in zip(self._free[name], reply["free"], strict=True):
-                if code:
+                if code not in self._harmless_codes:
                     self.host_problems.append(_cannot_listen(listener, code))
         return listening
 
@@ -394,6 +400,9 @@ def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
 
 def _cannot_listen(listener: _Listener, code: int) -> ReachabilityProblem:
     where = "" if listener.address == ANY else f" at {listener.address}"
+    if code == reachability_on_host.LINGERING:
+        problem = f"{_describe_ports([listener.port])} of {listener.host} is still blocked by closed connections"
+        return ReachabilityProblem(problem, listener.host, "Wait for a minute, until the kernel has forgotten them.")
     if code == errno.EADDRINUSE:
         return ReachabilityProblem(
             f"{_describe_ports([listener.port])} of {listener.host} is in use{where}", listener.host, FREE_PORTS

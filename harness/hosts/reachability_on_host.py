@@ -22,6 +22,7 @@ connection that the server had made.
 from __future__ import annotations
 
 import contextlib
+import errno
 import json
 import os
 import selectors
@@ -44,6 +45,8 @@ AT_ONCE = 16
 BACKLOG = 128
 TOKEN_MAX_BYTES = 64
 TIMED_OUT = "timed out"
+LINGERING = -2
+"""In place of an errno: the port is blocked only by the closed connections of a server without SO_REUSEADDR."""
 
 
 def listener(protocol: str, address: str, port: int) -> socket.socket:
@@ -131,8 +134,20 @@ def errno_of(endpoint: list[Any], sockets: list[socket.socket]) -> int:
     try:
         sockets.append(listener(*endpoint))
     except OSError as error:
+        protocol, _, port = endpoint
+        if error.errno == errno.EADDRINUSE and protocol == "tcp" and only_closed_connections_use(port):
+            return LINGERING
         return error.errno or -1
     return 0
+
+
+def only_closed_connections_use(port: int) -> bool:
+    """Whether the host has TCP sockets on this port, and no process has any of them open."""
+    inodes = []
+    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+        with contextlib.suppress(OSError), open(table, encoding="ascii") as lines:
+            inodes += [fields[9] for fields in map(str.split, lines) if fields[1].endswith(":%04X" % port)]
+    return set(inodes) == {"0"}
 
 
 def main() -> None:

@@ -115,6 +115,18 @@ def test_a_port_is_free_unless_something_listens_there(python: str) -> None:
         assert reply == {"listen": [errno.EADDRINUSE, 0, errno.EADDRNOTAVAIL], "free": [errno.EADDRINUSE]}
 
 
+def test_a_port_that_only_closed_connections_block_is_told_from_one_in_use(python: str) -> None:
+    address, port = f"{network()}.1", 3891  # no other test uses this port, on any address
+    with socket.socket() as server:  # without SO_REUSEADDR
+        server.bind((address, port))
+        server.listen()
+        with socket.create_connection((address, port)):
+            server.accept()[0].close()  # the side that closes first lingers
+    with program(python) as process:
+        reply = process.ask(token="aa", listen=[["tcp", address, port]], free=[])
+    assert reply["listen"] == [reachability_on_host.LINGERING]
+
+
 def test_it_ends_when_its_time_is_over(python: str) -> None:
     with program(python, life_s=1) as process:
         assert process._process.wait(DEADLINE_S) != 0

@@ -38,6 +38,8 @@ import os, signal, socket, subprocess, sys, time
 listener = socket.socket()  # without SO_REUSEADDR
 listener.bind(("", 7000))
 listener.listen()
+client = socket.create_connection((sys.argv[1], 7000))
+listener.accept()[0].close()  # it blocks the port for a minute after the server has stopped
 {code}
 print("leader in term 1" if sys.argv[1] == "n1" else "following n1 in term 1")
 time.sleep(1000)
@@ -106,6 +108,7 @@ def test_our_port_check_and_our_clients_are_not_counted_as_a_servers_connections
     result = run(tmp_path, more=SERVICES, code=N3_USES_THE_PROXY)
     ops = list(read(latest_run(tmp_path)))
     assert ops[-1].value["complete"], result.stdout + result.stderr  # the servers could bind their port
+    assert "hindered" not in ops[-1].value
     assert any(op.via and op.type == "ok" for op in ops)
     assert [op.value for op in ops if op.f == "connected"] == [{"host": "n3", "to": "proxy"}]
 
