@@ -110,6 +110,11 @@ lock: $(TOOLS) ## The two lock files, from pyproject.toml
 reference: $(TOOLS) ## The tables of commands, plan keys, faults, scenarios and promises in docs/
 	$(BIN)/python -m tests.support.reference
 
+SNAPSHOTS ?= tests/snapshots
+
+snapshots: $(TOOLS) ## The snapshots of what users read: make snapshots [SNAPSHOTS=tests/snapshots/test_runs.py]
+	$(PYTEST) -q --snapshot-update $(SNAPSHOTS)
+
 recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journeys start from (10 minutes)
 	$(BIN)/python -m tests.journeys.record
 

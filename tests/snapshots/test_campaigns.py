@@ -1,0 +1,93 @@
+"""Every output for recorded campaigns, and the pages of `compare`, `failover`, `bisect` and `serve`."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from syrupy.assertion import SnapshotAssertion
+
+from tests.snapshots.pages import visible_text
+from tests.snapshots.transcript import (
+    INPUTS,
+    RECORDED,
+    ROOT,
+    TESTS,
+    Transcript,
+    unpack,
+)
+
+OLD_RESULTS = TESTS / "compat/v0_1/results.tar.xz"
+
+
+@pytest.mark.parametrize("name", ["campaign", "campaign-without-plan"])
+def test_campaign(name: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    campaign = unpack(RECORDED / f"{name}.tar.xz")
+    transcript.add_all_outputs(campaign)
+    transcript.add_verdict(campaign / "failures/g1/small")
+    assert transcript.text() == snapshot
+
+
+@pytest.mark.parametrize("name", ["night/20261201T124553Z", "seeds/20261201T125025Z"], ids=["hosts", "simulated"])
+def test_old_campaign(name: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    transcript.add_all_outputs(unpack(OLD_RESULTS, ".") / name)
+    assert transcript.text() == snapshot
+
+
+@pytest.mark.parametrize("later", ["campaign", "campaign-without-plan"])
+def test_compare(later: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    before = unpack(RECORDED / "campaign.tar.xz", "before")
+    after = unpack(RECORDED / f"{later}.tar.xz", "after")
+    transcript.run("compare", before, after, "-v", "--out", "compared")
+    transcript.run("compare", before, after, "--json", "--out", "compared")
+    for page in sorted(Path("compared").glob("*.html")):
+        transcript.add_page(page)
+    assert transcript.text() == snapshot
+
+
+def test_failover(transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    """All three rounds are recorded, so resuming only writes the report."""
+    folder = unpack(INPUTS / "failover.tar.xz")
+    transcript.run("failover", "--resume", folder, "--rounds", 3, "--trust", "--quiet").expect(0)
+    transcript.add_file(folder / "failover.json")
+    transcript.add_page(folder / "report.html")
+    assert transcript.text() == snapshot
+
+
+def test_bisect(transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    """The recorded bisection is complete, so resuming only writes the report."""
+    folder = unpack(INPUTS / "bisect.tar.xz")
+    transcript.run("bisect", "--resume", folder, "--trust", "--quiet").expect(0)
+    transcript.add_file(folder / "bisect.json")
+    transcript.add_page(folder / "report.html")
+    assert transcript.text() == snapshot
+
+
+def test_serve(transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    for name in ("campaign", "lease", "interrupted"):
+        unpack(RECORDED / f"{name}.tar.xz", f"results/{name}")
+    # A run without a timestamp in its name is listed with the time at which its folder was modified.
+    for folder in Path("results").rglob("small"):
+        os.utime(folder, (1_800_000_000, 1_800_000_000))
+    command = [sys.executable, "-m", "onethrone", "serve", "--port", "0"]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as server:
+        try:
+            assert server.stderr is not None
+            greeting = server.stderr.readline()
+            address = re.search(r"127\.0\.0\.1:\d+", greeting)
+            assert address, greeting
+            for path in ("/", "/campaigns", "/r/missing", "/live/"):
+                connection = http.client.HTTPConnection(address[0], timeout=60)
+                connection.request("GET", path)
+                response = connection.getresponse()
+                transcript.add(f"GET {path}  (status {response.status})", visible_text(response.read().decode()))
+                connection.close()
+        finally:
+            server.terminate()
+    assert transcript.text() == snapshot
