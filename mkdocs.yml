@@ -71,7 +71,7 @@ nav:
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md
-  - Explanation: [limits.md, judging.md, findings.md, forty-incidents.md]
+  - Explanation: [limits.md, checking.md, findings.md, forty-incidents.md]
   - Our own server and its simulator:
       - node/simulation.md
       - node/bugs.md

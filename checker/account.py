@@ -1,11 +1,11 @@
-"""The figures of a run: its boot, its outages, and where its time went (docs/judging.md, "The figures").
+"""The figures of a run: its boot, its outages, and where its time went (docs/checking.md, "The figures").
 
 They take the ops at face value, and decide nothing.  Verdicts, reports, `failover` and campaigns all get them here.
 Each instant from the first start to our first stop is in the first of these states that applies:
 
     led          the group has converged; or no majority is certain to be apart, and it has a leader
     faulted      verified faults, and servers that boot, leave no healthy majority
-    excused      a member of the majority is starved; or there is none for certain while the nemesis awaits an answer
+    explained    a member of the majority is starved; or there is none for certain while the nemesis awaits an answer
     waiting      there is a healthy majority
     unobserved   a fault is in doubt, or servers have crashed
 """
@@ -69,14 +69,14 @@ def states(table: Table) -> dict[str, Intervals]:
     tests = {
         "led": converged(table, "recorded", "recorded") | (led(table) - apart(table)),
         "faulted": expected_majority(table, "sure").where(lambda majority: majority is None),
-        "excused": starved | (table.when("unanswered").may - majorities.where()),
+        "explained": starved | (table.when("unanswered").may - majorities.where()),
         "waiting": majorities.where(),
         "unobserved": ALWAYS,
     }
     rest, times = Intervals([(table.started_at, table.stopping_at)]), {}
     for state, applies in tests.items():
         times[state], rest = rest & applies, rest - applies
-    return {state: times[state] for state in ("led", "waiting", "faulted", "excused", "unobserved")}
+    return {state: times[state] for state in ("led", "waiting", "faulted", "explained", "unobserved")}
 
 
 def stats(table: Table) -> dict[str, object]:

@@ -1,4 +1,4 @@
-"""When the application's client has to get its writes through (docs/judging.md, "availability").
+"""When the application's client has to get its writes through (docs/checking.md, "availability").
 
 The model.  That client writes `via` a proxy, or asks the deciders for the primary.  Its *route* is the proxy and the
 services that the proxy uses, or else the deciders.  `availability` judges it, and `checker.waits` measures it:
@@ -24,23 +24,23 @@ from typing import Final
 
 from onethrone.checker.facts import replicas, services, writes
 from onethrone.checker.facts.conditions import certain_majority
-from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Doubt
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.results import Reason
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty
 
-BOUND_MIN_NS: Final = 60_000_000_000
+DEADLINE_MIN_NS: Final = 60_000_000_000
 """No run knows how often a proxy checks its servers.  This allows for three checks that are 20 s apart."""
 PROXY_HIT: Final = Reason("service-faulted", "its proxy had been hit by a fault, or had exited")
 FEW_TRIES: Final = Reason("few-tries", "the application's client did not keep trying")
-INTERRUPTED: Final = Reason("in-doubt", "faults gave the application's client too little time in one piece")
+INTERRUPTED: Final = Reason("uncertain", "faults gave the application's client too little time in one piece")
 
 
-def bound_ns(run: RunOp) -> int:
+def deadline_ns(run: RunOp) -> int:
     """Returns how long the client may take to find a primary that takes writes."""
-    return max(BOUND_MIN_NS, run.convergence_ns + run.client_timeout_ns)
+    return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
 
 
 def certain_duties(table: Table, via: str) -> Iterator[Duty]:
@@ -49,7 +49,7 @@ def certain_duties(table: Table, via: str) -> Iterator[Duty]:
     for since, until, majority in certain_majority(table).within(table.started_at, _until(table)):
         if majority and majority.primary in majority.hosts and not (majority.is_read_only or majority.is_gray):
             for span in _hindered(table, route, majority.primary).gaps(since, until):
-                yield Duty(route | {majority.primary}, *span, bound_ns(table.run))
+                yield Duty(route | {majority.primary}, *span, deadline_ns(table.run))
 
 
 def duties(table: Table) -> tuple[list[Duty], list[Duty]]:
@@ -60,11 +60,13 @@ def duties(table: Table) -> tuple[list[Duty], list[Duty]]:
     met = Intervals([(-FOREVER, first_at), *((op.time, op.time + 1) for op in acknowledged)])
     serving = Intervals((op.time, op.time + timeout_ns) for op in writes.acknowledgements(table))
     idle, route = Intervals(serving.gaps(-FOREVER, FOREVER)), _route(table, via)
-    doubts = [doubt for gap in met.gaps(first_at, _until(table)) for doubt in _doubts(table, route, *gap)]
-    mild = [duty._replace(met=met, paused=idle, doubts=doubts) for duty in certain_duties(table, via)]
+    uncertainties = [
+        uncertainty for gap in met.gaps(first_at, _until(table)) for uncertainty in _uncertainties(table, route, *gap)
+    ]
+    mild = [duty._replace(met=met, paused=idle, uncertainties=uncertainties) for duty in certain_duties(table, via)]
     hindered = union(_hindered(table, route, host).within(*span) for *span, host in replicas.primaries(table) if host)
-    whole = Duty(route, first_at, _until(table), bound_ns(table.run), met, idle | hindered)
-    return mild, [whole._replace(doubts=[*doubts, Doubt(INTERRUPTED, ("wait",))])]
+    whole = Duty(route, first_at, _until(table), deadline_ns(table.run), met, idle | hindered)
+    return mild, [whole._replace(uncertainties=[*uncertainties, Uncertainty(INTERRUPTED, ("wait",))])]
 
 
 def failures(table: Table, since: int, until: int) -> list[writes.Attempt]:
@@ -81,7 +83,7 @@ def _route(table: Table, via: str) -> frozenset[str]:
     hosts = table.run.services
     proxies = {host for host, service in hosts.items() if (service.name or host) == via.partition(":")[0]}
     if not proxies:
-        return frozenset(table.run.deciders)
+        return frozenset(table.run.coordinators)
     return frozenset(host for host in hosts if proxies & services.users(table, host))
 
 
@@ -92,13 +94,13 @@ def _hindered(table: Table, route: frozenset[str], primary: str) -> Intervals:
     return union([*links, table.when(*ON_HOSTS, "unknown", "no-clients", "service-down", of=hosts).may])
 
 
-def _doubts(table: Table, route: frozenset[str], since: int, until: int) -> Iterator[Doubt]:
+def _uncertainties(table: Table, route: frozenset[str], since: int, until: int) -> Iterator[Uncertainty]:
     """Those of one time without an acknowledgement.  The client may pause for a third of the bound."""
-    if until - since <= bound_ns(table.run):
+    if until - since <= deadline_ns(table.run):
         return
-    hits = table.when(*ON_HOSTS, "unknown", "service-down", of=route.difference(table.run.deciders)).may
+    hits = table.when(*ON_HOSTS, "unknown", "service-down", of=route.difference(table.run.coordinators)).may
     if (hit_at := hits.first_from(since)) < until:
-        yield Doubt(PROXY_HIT, ("wait",), hit_at, until)
+        yield Uncertainty(PROXY_HIT, ("wait",), hit_at, until)
     tries = Intervals((one.invoke.time, one.invoke.time + 1) for one in failures(table, since, until))
-    pauses = (gap for gap in tries.gaps(since, until) if 3 * (gap[1] - gap[0]) > bound_ns(table.run))
-    yield from (Doubt(FEW_TRIES, ("wait",), *gap) for gap in pauses)
+    pauses = (gap for gap in tries.gaps(since, until) if 3 * (gap[1] - gap[0]) > deadline_ns(table.run))
+    yield from (Uncertainty(FEW_TRIES, ("wait",), *gap) for gap in pauses)

@@ -1,4 +1,4 @@
-"""The built-in promises, and the types of their violations (docs/judging.md, "What must hold").
+"""The built-in promises, and the types of their violations (docs/checking.md, "What must hold").
 
 Each module in `MODULES` declares one promise (`checker.interface`).  They are imported when a function here
 is first called.  That keeps commands quick to start.  So call none of
@@ -7,7 +7,7 @@ these functions while a module is being imported.
 Names and codes also come from files, which another version or a custom promise may have written.  So every function
 that takes one has an answer for one that it does not know.
 
->>> promises()["epochs"].category, promise_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
+>>> promises()["epochs"].category, guarantee_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
 ('safety', 'unique-leader', 'critical', None)
 """
 
@@ -19,35 +19,40 @@ from importlib import import_module
 from types import ModuleType
 from typing import get_args
 
+from onethrone import _old_names
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.interface import Category, Promise, ViolationType
+from onethrone.checker.interface import Category, Guarantee, ViolationType
 from onethrone.checker.results import Severity
 
 MODULES = (
-    "promises.unique_leader",
-    "promises.epochs",
-    "promises.votes",
-    "promises.stored",
-    "promises.leader_history",
-    "promises.durability",
-    "promises.linearizable_reads",
-    "promises.linearizable",
-    "promises.evidence",
-    "promises.no_crash",
-    "promises.convergence",
-    "promises.gray_failures",
-    "promises.stepping_down",
-    "promises.availability",
-    "promises.catch_up",
+    "guarantees.unique_leader",
+    "guarantees.epochs",
+    "guarantees.votes",
+    "guarantees.stored",
+    "guarantees.leader_history",
+    "guarantees.durability",
+    "guarantees.linearizable_reads",
+    "guarantees.linearizable",
+    "guarantees.evidence",
+    "guarantees.no_crash",
+    "guarantees.convergence",
+    "guarantees.gray_failures",
+    "guarantees.stepping_down",
+    "guarantees.availability",
+    "guarantees.catch_up",
     "leases.mutual_exclusion",
     "leases.fencing_tokens",
     "leases.lease_expiry",
-    "leases.takeover",
+    "leases.failover",
 )
 """The modules in `checker` that declare a promise.  Results of the same category come in this order."""
 
-RENAMED = {"best-history": ("leader-history", "durability"), "partial-connectivity": ()}
+RENAMED = {
+    "best-history": ("leader-history", "durability"),
+    "partial-connectivity": (),
+    **{old: (new,) for old, new in _old_names.GUARANTEES.items()},
+}
 """Names in the histories and run folders of earlier versions, and the promises that each stands for."""
 
 
@@ -55,62 +60,62 @@ RENAMED = {"best-history": ("leader-history", "durability"), "partial-connectivi
 
 
 @cache
-def promises() -> Mapping[str, Promise]:
+def guarantees() -> Mapping[str, Guarantee]:
     """Returns all built-in promises by name, in the order of `MODULES`.
 
     Raises:
         ValueError: A declaration is incomplete, or a name or a code is declared twice.
     """
     declared = [_declared_in(import_module(f"onethrone.checker.{module}")) for module in MODULES]
-    names = [promise.name for promise in declared]
-    codes = [kind.code for promise in declared for kind in promise.violation_types]
+    names = [guarantee.name for guarantee in declared]
+    codes = [kind.code for guarantee in declared for kind in guarantee.violation_types]
     if repeated := {word for words in (names, codes) for word in words if words.count(word) > 1}:
         raise ValueError(f"more than one promise declares {', '.join(sorted(repeated))}")
     return dict(zip(names, declared, strict=True))
 
 
-def _declared_in(module: ModuleType) -> Promise:
-    promise = getattr(module, "PROMISE", None)
-    if not isinstance(promise, Promise):
-        raise ValueError(f"{module.__name__} has to end with PROMISE = Promise(...)")
+def _declared_in(module: ModuleType) -> Guarantee:
+    guarantee = getattr(module, "GUARANTEE", None)
+    if not isinstance(guarantee, Guarantee):
+        raise ValueError(f"{module.__name__} has to end with GUARANTEE = Guarantee(...)")
     for name, value in vars(module).items():
-        if isinstance(value, ViolationType) and value not in promise.violation_types:
-            raise ValueError(f"{module.__name__}: {name} is missing from the violation_types of its PROMISE")
-    return promise
+        if isinstance(value, ViolationType) and value not in guarantee.violation_types:
+            raise ValueError(f"{module.__name__}: {name} is missing from the violation_types of its GUARANTEE")
+    return guarantee
 
 
 @cache
-def promises_of(election: ElectionKind) -> Mapping[str, Promise]:
+def guarantees_of(election: ElectionKind) -> Mapping[str, Guarantee]:
     """Returns the promises of a kind of election by name, in the order of the results: safety first."""
-    names = sorted((name for name, promise in promises().items() if promise.election == election), key=rank)
-    return {name: promises()[name] for name in names}
+    names = sorted((name for name, guarantee in guarantees().items() if guarantee.election == election), key=rank)
+    return {name: guarantees()[name] for name in names}
 
 
 def election_of(names: Iterable[str]) -> ElectionKind:
     """Returns the kind of election of a run that has results for these promises."""
-    return AMONG_SERVERS if promises_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE
+    return AMONG_SERVERS if guarantees_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE
 
 
 def is_liveness(name: str) -> bool:
     """Whether this promise breaks when something does not happen within a bound."""
-    return name in promises() and promises()[name].category == "liveness"
+    return name in guarantees() and guarantees()[name].category == "liveness"
 
 
-def claimed_as(name: str) -> str:
+def declared_as(name: str) -> str:
     """Returns the promise that a system claims, or disclaims, for this one: usually itself."""
-    if (promise := promises().get(name)) is None:
+    if (guarantee := guarantees().get(name)) is None:
         return name
-    return promise.claimed_with or name
+    return guarantee.declared_with or name
 
 
 def is_opt_in(name: str) -> bool:
     """Whether this promise is judged only for a system that claims it."""
-    return name in promises() and promises()[name].opt_in
+    return name in guarantees() and guarantees()[name].opt_in
 
 
 def rank(name: str) -> int:
     """Returns a sort key for a promise name: 0 for safety, 1 for liveness, 2 for any other."""
-    return get_args(Category).index(promises()[name].category) if name in promises() else 2
+    return get_args(Category).index(guarantees()[name].category) if name in guarantees() else 2
 
 
 # ---- violations ------------------------------------------------------------------------------------------------------
@@ -119,15 +124,15 @@ def rank(name: str) -> int:
 @cache
 def violation_types() -> Mapping[str, ViolationType]:
     """Returns the types of violation of all built-in promises by code, worst first."""
-    kinds = [kind for promise in promises().values() for kind in promise.violation_types]
+    kinds = [kind for guarantee in guarantees().values() for kind in guarantee.violation_types]
     kinds.sort(key=lambda kind: (get_args(Severity).index(kind.severity), kind.rank))
     return {kind.code: kind for kind in kinds}
 
 
-def promise_of(code: str) -> str | None:
+def guarantee_of(code: str) -> str | None:
     """Returns the name of the built-in promise whose violations have this code; None if there is none."""
     kind = violation_types().get(code)
-    return next((name for name, promise in promises().items() if kind in promise.violation_types), None)
+    return next((name for name, guarantee in guarantees().items() if kind in guarantee.violation_types), None)
 
 
 def severity_of(code: str) -> Severity | None:
@@ -140,10 +145,10 @@ def title_of(code: str) -> str:
     return violation_types()[code].title if code in violation_types() else ""
 
 
-def damage_rank(promise: str, code: str) -> tuple[int, int]:
+def impact_rank(guarantee: str, code: str) -> tuple[int, int]:
     """Returns a sort key that puts the worst type of violation first."""
     codes = list(violation_types())
-    return rank(promise), codes.index(code) if code in codes else len(codes)
+    return rank(guarantee), codes.index(code) if code in codes else len(codes)
 
 
 # ---- other names -----------------------------------------------------------------------------------------------------
@@ -157,7 +162,7 @@ def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str
     >>> current_names(["best-history", "evidence", "terms"])
     ('leader-history', 'durability', 'evidence', 'epochs')
     """
-    known = [*promises(), *custom]
+    known = [*guarantees(), *custom]
     return tuple(dict.fromkeys(synonyms.resolve(new, known) for name in names for new in RENAMED.get(name, (name,))))
 
 

@@ -58,7 +58,7 @@ class Violation:
     ops: Sequence[Op] = field(default=(), repr=False)
     """The ops that prove it.  The promise broke at the latest of them."""
     _: KW_ONLY
-    promise: str = ""
+    guarantee: str = ""
     """The name of the promise."""
     code: str = ""
     """The stable name of this type of violation, such as `two-leaders`.  For your promises: `own:` and their name."""
@@ -76,10 +76,10 @@ class NotTested(Exception):
     """Raise this in your promise if the history has nothing for it to judge.  It then neither held nor broke."""
 
 
-PromiseFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
+GuaranteeFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
 """A custom promise."""
 
-CustomPromises = Mapping[str, PromiseFunction | Result]
+CustomGuarantees = Mapping[str, GuaranteeFunction | Result]
 """By name, the function to run, or the result that stands in for it."""
 
 
@@ -101,7 +101,7 @@ def with_ops(violations: Sequence[results.Violation], ops: Iterable[Op]) -> list
         Violation(
             violation.message,
             [by_index[index] for index in violation.ops if index in by_index],
-            promise=violation.promise,
+            guarantee=violation.guarantee,
             code=violation.code,
             servers=violation.servers,
             time_s=violation.time / 1e9,
@@ -114,7 +114,7 @@ def with_ops(violations: Sequence[results.Violation], ops: Iterable[Op]) -> list
 
 def not_checked(name: str, why: str) -> Result:
     """Returns the result of a promise whose function is not at hand."""
-    return Result(name, "unknown", unknown=[Reason("promise-not-loaded", why)])
+    return Result(name, "unknown", inconclusive=[Reason("guarantee-not-loaded", why)])
 
 
 def description_of(code: Any) -> str:
@@ -124,21 +124,24 @@ def description_of(code: Any) -> str:
     return _one_line(inspect.cleandoc(getattr(code, "__doc__", None) or "").partition("\n\n")[0])
 
 
-def judge(promises: CustomPromises, ops: Iterable[Op], table: Table) -> dict[str, Result]:
+def check_guarantees(guarantees: CustomGuarantees, ops: Iterable[Op], table: Table) -> dict[str, Result]:
     """Returns the results of these promises, and of those that the run names.
 
     Args:
-        promises: What is at hand.
+        guarantees: What is at hand.
         ops: The history in the order of the file, with plain values.  It is read at least once for each function.
         table: The run's table.
     """
-    by_name = {name: not_checked(name, "it was not loaded; `onethrone check` does that") for name in table.run.promises}
-    for name, promise in promises.items():
-        by_name[name] = promise if isinstance(promise, Result) else _run(name, promise, _Ops(ops), table)
+    by_name = {
+        name: not_checked(name, "it was not loaded; `onethrone check` does that")
+        for name in table.run.custom_guarantees
+    }
+    for name, guarantee in guarantees.items():
+        by_name[name] = guarantee if isinstance(guarantee, Result) else _run(name, guarantee, _Ops(ops), table)
     return by_name
 
 
-def _run(name: str, function: PromiseFunction, ops: Iterable[Op], table: Table) -> Result:
+def _run(name: str, function: GuaranteeFunction, ops: Iterable[Op], table: Table) -> Result:
     findings, reasons, untested = Findings(table, name, getattr(function, "rests_on_timing", True)), [], ""
     try:
         outcome = function(ops)
@@ -153,7 +156,7 @@ def _run(name: str, function: PromiseFunction, ops: Iterable[Op], table: Table) 
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001 - also sys.exit(), pytest.fail() and pytest.skip()
-        reasons.append(Reason("promise-failed", f"it raised {describe_error(error)}"))
+        reasons.append(Reason("guarantee-failed", f"it raised {describe_error(error)}"))
     result = findings.result({}, reasons, untested)
     result.description = description_of(function)
     return result

@@ -1,6 +1,6 @@
 """The two kinds of election, and the words for each.
 
-The model (docs/judging.md, "Leases").  Either the servers elect a leader among themselves, or candidates compete for a
+The model (docs/checking.md, "Leases").  Either the servers elect a leader among themselves, or candidates compete for a
 lease.  With a lease, the servers that vote are only its store, and a candidate leads by acting.
 
 The rules:
@@ -8,7 +8,7 @@ The rules:
 1.  A system's profile decides the kind, and the `run` op records it.  Whatever describes a run has it as `election`:
     `Profile`, `RunOp`, `Timeline` and `Verdict`.
 2.  Code that both kinds share takes its words from here, and does not test which kind it has.
-3.  Rules that differ stay apart.  `harness.runs.elections` has those for running a test, `checker.promises` and
+3.  Rules that differ stay apart.  `harness.runs.elections` has those for running a test, `checker.guarantees` and
     `checker.leases` those for judging it.
 
 >>> [f"waiting for a first {kind.evidence}" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
@@ -72,7 +72,7 @@ THROUGH_LEASE = ElectionKind(
     contender="candidate",
     evidence="act",
     changes="takeovers",
-    usual_targets=("acting", "waiting"),
+    usual_targets=("working", "waiting"),
     unsettled="the store does not serve, or nobody acts,",
     phases={
         **AMONG_SERVERS.phases,

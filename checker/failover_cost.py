@@ -1,8 +1,8 @@
-"""What the failovers of a primary cost: lost writes, and time with two primaries (docs/judging.md, "Primaries").
+"""What the failovers of a primary cost: lost writes, and time with two primaries (docs/checking.md, "Primaries").
 
 The model.  Asynchronous replication may lose writes, and a primary that is not fenced may go on taking them.  So both
 are measured in every run with `replication`.  `durability` and `unique-leader` convict only if they are claimed, and
-only beyond the limits in `schema.Bounds`.
+only beyond the limits in `schema.Deadlines`.
 
 The rules:
 
@@ -33,8 +33,10 @@ from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals,
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.replication import Replication
 from onethrone.checker.results import format_duration, seconds
-from onethrone.checker.schema import Bound, Count, Replication
+from onethrone.checker.schema import Count
+from onethrone.checker.units import Seconds
 
 OWN_LOSS: Final = " (a primary restarted without its data; check its persistence)"
 
@@ -181,11 +183,11 @@ def _gap_after(table: Table, host: str, time: int) -> int:
     return gaps[0][0] if gaps else FOREVER
 
 
-def _stranded_s(table: Table) -> float:
-    served, bound_ns = writes.served(table), table.run.convergence_ns
-    waits = ((since, until) for since, until in writes.waits_of_application(table) if until - since > bound_ns)
+def _reconnect_wait_s(table: Table) -> float:
+    served, deadline_ns = writes.served(table), table.run.convergence_ns
+    waits = ((since, until) for since, until in writes.waits_of_application(table) if until - since > deadline_ns)
     return seconds(
-        max((end - start for start, end in waits if served.within(start, end).length_ns > bound_ns), default=0)
+        max((end - start for start, end in waits if served.within(start, end).length_ns > deadline_ns), default=0)
     )
 
 
@@ -199,18 +201,18 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
     uncounted: Count = 0
     """The number of other runs with writes."""
     windows: Count = 0
-    window_s: Bound = 0.0
+    window_s: Seconds = 0.0
     diverged: bool = False
     """Whether another server still has some of the lost writes."""
     own_loss: bool = False
     """Whether a primary lost some of them in a restart."""
     splits: Count = 0
-    two_primaries_s: Bound = 0.0
+    two_primaries_s: Seconds = 0.0
     not_rejoined: tuple[str, ...] = ()
     """The members that may have diverged, and had not rejoined after full recovery."""
     read_only: bool = False
     """Whether that left the primary with fewer replicas than it needs to acknowledge a write."""
-    stranded_s: Bound = 0.0
+    reconnect_wait_s: Seconds = 0.0
     """The longest wait of the application's client in which servers took writes for more than `convergence` allows."""
 
     @classmethod
@@ -223,7 +225,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
         gone = tuple(host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end))
         return cls(
-            settings,
+            Replication(**msgspec.structs.asdict(settings)),  # results do not use the history's keys
             acknowledged=len(acknowledged) if is_known else 0,
             lost=len(lost),
             uncounted=int(bool(acknowledged) and not is_counted(table)),
@@ -235,39 +237,39 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             two_primaries_s=max((split.length_s for split in splits(table)), default=0.0),
             not_rejoined=gone,
             read_only=bool(gone) and len(table.run.voters) - len(gone) <= settings.replicas_required,
-            stranded_s=_stranded_s(table),
+            reconnect_wait_s=_reconnect_wait_s(table),
         )
 
     @property
     def is_harmed(self) -> bool:
         """Whether there is more to say than that no write was lost."""
-        return bool(self.lost or self.uncounted or self.splits or self.not_rejoined or self.stranded_s)
+        return bool(self.lost or self.uncounted or self.splits or self.not_rejoined or self.reconnect_wait_s)
 
     def __add__(self, other: FailoverCost | None) -> FailoverCost:
         if other is None:
             return self
         counts = ("acknowledged", "lost", "uncounted", "windows", "splits")
         fields = {name: getattr(self, name) + getattr(other, name) for name in counts}
-        greatest = ("window_s", "two_primaries_s", "diverged", "own_loss", "read_only", "stranded_s")
+        greatest = ("window_s", "two_primaries_s", "diverged", "own_loss", "read_only", "reconnect_wait_s")
         fields |= {name: max(getattr(self, name), getattr(other, name)) for name in greatest}
         hosts = tuple(sorted({*self.not_rejoined, *other.not_rejoined}))
         return FailoverCost(self.settings, not_rejoined=hosts, **fields)
 
-    def describe(self, convicted: Collection[str] = ()) -> str:
+    def describe(self, reported_codes: Collection[str] = ()) -> str:
         """Returns sentences for a headline, less those that the violations with these codes say already.
 
         >>> FailoverCost(Replication(loss_setting="WAIT"), 900, 102, windows=1, window_s=8.2).describe()
         'Lost 102 of 900 acknowledged writes, over 8.20 s (WAIT would limit that).'
         """
-        return " ".join(f"{damage}{details}." for damage, details in self._sentences(convicted))
+        return " ".join(f"{impact}{details}." for impact, details in self._sentences(reported_codes))
 
     def describe_briefly(self) -> str:
         """Returns `describe`, without the windows and the advice."""
-        return " ".join(f"{damage}." for damage, _ in self._sentences(()))
+        return " ".join(f"{impact}." for impact, _ in self._sentences(()))
 
-    def _sentences(self, convicted: Collection[str]) -> Iterator[tuple[str, str]]:
+    def _sentences(self, reported_codes: Collection[str]) -> Iterator[tuple[str, str]]:
         settings = self.settings
-        if self.lost and "lost-write" not in convicted:
+        if self.lost and "lost-write" not in reported_codes:
             loss, length = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
             yield loss, length + (OWN_LOSS if self.own_loss else advice(settings.loss_setting))
         if self.uncounted:
@@ -275,7 +277,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             yield f"Lost writes could not be counted{runs}", ", since no primary answered the final read"
         elif self.acknowledged and not self.lost:
             yield f"None of {plural(self.acknowledged, 'acknowledged write')} was lost", ""
-        if self.splits and "two-primaries" not in convicted:
+        if self.splits and "two-primaries" not in reported_codes:
             length = f"{f'{self.splits:,} times, for up to' if self.splits > 1 else 'for'}"
             split = f"Two primaries took writes {length} {format_duration(self.two_primaries_s)}"
             yield split, advice(settings.fencing_setting)
@@ -284,8 +286,8 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             yield f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover", remedy
         if self.read_only:
             yield "The primary was left with too few replicas to take writes", ""
-        if self.stranded_s and "stranded" not in convicted:
-            wait = f"The application's client could not write for {format_duration(self.stranded_s)}"
+        if self.reconnect_wait_s and "did-not-reconnect" not in reported_codes:
+            wait = f"The application's client could not write for {format_duration(self.reconnect_wait_s)}"
             yield wait, ", although servers took writes (check how it finds the primary)"
 
 

@@ -1,4 +1,4 @@
-"""Counts the failovers that a run has judged (docs/judging.md, "Failovers").
+"""Counts the failovers that a run has judged (docs/checking.md, "Failovers").
 
 The model.  In a *failover*, a verified fault takes the leader away, and another host takes its place.
 
@@ -7,7 +7,7 @@ The rules:
 1.  Among servers, a fault takes the leader away if it leaves the leader in no healthy majority.  The failover is
     complete when such a majority has another leader.  `checker.leases.figures` has the rule for a lease.
 2.  A leader that comes back, crashes by itself, is asked to step down or is removed makes no failover.
-3.  A failover counts only if `convergence` or `takeover` is judged, since no bound applies otherwise.  Nor does the
+3.  A failover counts only if `convergence` or `failover` is judged, since no bound applies otherwise.  Nor does the
     promotion of a replica that was not due.
 4.  Without a failover, a run with `default_faults` is unknown.  Any other run says so in its headline.
 
@@ -25,8 +25,8 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.results import Reason, Result
 from onethrone.checker.schema import RunOp
 
-NO_FAILOVER, NO_BOUND = "no-failover", "no-failover-bound"
-CODES: Final = frozenset({NO_FAILOVER, NO_BOUND, "lead-never-moved", "no-long-fault"})
+NO_FAILOVER, NO_DEADLINE = "no-failover", "no-failover-deadline"
+CODES: Final = frozenset({NO_FAILOVER, NO_DEADLINE, "lead-never-moved", "no-long-fault"})
 """The codes of the reasons that a run can have merely because it judged no failover."""
 
 
@@ -60,24 +60,26 @@ def _was_due(table: Table, time: int) -> bool:
     return not promotions or conditions(table, "sure").at(max(promotions) - 1).expected is not None
 
 
-def _promise(run: RunOp) -> str:
-    return "convergence" if run.lease is None else "takeover"
+def _guarantee(run: RunOp) -> str:
+    return "convergence" if run.lease is None else "failover"
 
 
 def count(run: RunOp, results: Mapping[str, Result]) -> int:
     """Returns the number of failovers that were judged against a bound, given the results by promise."""
-    return 0 if why_no_bound(run) else int(results[_promise(run)].stats.get("failovers", 0))
+    return 0 if why_no_deadline(run) else int(results[_guarantee(run)].stats.get("failovers", 0))
 
 
-def why_no_bound(run: RunOp) -> Reason | None:
+def why_no_deadline(run: RunOp) -> Reason | None:
     """Returns why the run can judge no failover, whatever its faults do; None if it can."""
-    if _promise(run) not in run.unjudged:
+    if _guarantee(run) not in run.unchecked:
         return None
-    why = f'no bound says how long one may take; add {_promise(run)} = "30s", or your own bound, under [claims]'
-    return Reason(NO_BOUND, f"no failover of {run.subject} can be judged, because {why} in a system file")
+    why = f'no bound says how long one may take; add {_guarantee(run)} = "30s", or your own bound, under [guarantees]'
+    return Reason(NO_DEADLINE, f"no failover of {run.cluster_under_test} can be judged, because {why} in a system file")
 
 
 def why_none(run: RunOp) -> Reason:
     """Returns the reason of a run that judged no failover, with the one thing to add."""
     advice = f'add a schedule that kills the {run.words.leader} with until = "converged"'
-    return why_no_bound(run) or Reason(NO_FAILOVER, f"no fault caused a failover of {run.subject}; {advice}")
+    return why_no_deadline(run) or Reason(
+        NO_FAILOVER, f"no fault caused a failover of {run.cluster_under_test}; {advice}"
+    )

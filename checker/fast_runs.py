@@ -1,8 +1,8 @@
-"""What counts in a *fast run*, whose timeouts were divided (docs/judging.md, "Fast runs").
+"""What counts in a *fast run*, whose timeouts were divided (docs/checking.md, "Fast runs").
 
 The model.  The user asks about their own settings.  TCP, the disk and the CPU do not get faster with the timeouts, so
 a fast run may show what those settings never would.  The op `run` has the bounds at the user's own settings in the
-usual places, and the shorter ones in `fast_bounds`.  The rules:
+usual places, and the shorter ones in `RunOp.fast_deadlines`.  The rules:
 
 1.  A violation that rests on no timing counts at any speed.
 2.  A promise of liveness is judged by the user's own bound.  A wait that misses only the fast bound is listed, and
@@ -27,7 +27,7 @@ from onethrone.checker.schema import RunOp
 
 def may_have_missed(results: Collection[Result], run: RunOp) -> bool:
     """Whether some wait was so long that it is worth judging the history by the fast bounds, too."""
-    shortest_s = run.fast_bounds.shortest_s if run.fast_bounds else float("inf")
+    shortest_s = run.fast_deadlines.shortest_s if run.fast_deadlines else float("inf")
     return any(
         result.stats.get(name, 0) > shortest_s
         for result in _liveness(results)
@@ -35,20 +35,20 @@ def may_have_missed(results: Collection[Result], run: RunOp) -> bool:
     )
 
 
-def misses(by_fast_bounds: Collection[Result], results: Collection[Result]) -> list[Violation]:
+def misses(by_fast_deadlines: Collection[Result], results: Collection[Result]) -> list[Violation]:
     """Returns the waits that rule 2 lists, longest first.  Both arguments are results of the same history."""
     reported = [one for result in _liveness(results) for one in (*result.violations, *result.known_limits)]
-    missed = [one for result in _liveness(by_fast_bounds) for one in result.violations]
+    missed = [one for result in _liveness(by_fast_deadlines) for one in result.violations]
     listed = [one for one in missed if not any(_is_same_outage(one, other) for other in reported)]
     return sorted(listed, key=lambda miss: -miss.numbers["duration_s"])
 
 
 def _liveness(results: Collection[Result]) -> list[Result]:
-    return [result for result in results if result.judged and catalog.is_liveness(result.name)]
+    return [result for result in results if result.checked and catalog.is_liveness(result.name)]
 
 
 def _is_same_outage(one: Violation, other: Violation) -> bool:
-    is_alike = (one.promise, one.group) == (other.promise, other.group)
+    is_alike = (one.guarantee, one.group) == (other.guarantee, other.group)
     return is_alike and (other.since or 0) <= one.time <= (other.until or 0)
 
 
@@ -56,14 +56,16 @@ def describe(speedup: float, results: Collection[Result], listed: Sequence[Viola
     """Returns sentences on the speedup, the bounds that were judged, and the `misses`; nothing for another run."""
     if speedup == 1:
         return ""
-    with_bounds = [r for r in _liveness(results) if "bound_s" in r.stats and catalog.claimed_as(r.name) == r.name]
-    bounds = join_with_and([f"{result.stats['bound_s']:g} s for {result.name}" for result in with_bounds])
+    with_deadlines = [
+        r for r in _liveness(results) if "deadline_s" in r.stats and catalog.declared_as(r.name) == r.name
+    ]
+    deadlines = join_with_and([f"{result.stats['deadline_s']:g} s for {result.name}" for result in with_deadlines])
     text = f"The timeouts were divided by {speedup:g}"
-    text += f", but the bounds are those of your own settings: {bounds}." if bounds else "."
+    text += f", but the bounds are those of your own settings: {deadlines}." if deadlines else "."
     if listed:
-        length, bound = (format_duration(listed[0].numbers[name]) for name in ("duration_s", "bound_s"))
+        length, deadline = (format_duration(listed[0].numbers[name]) for name in ("duration_s", "deadline_s"))
         text += (
             f" {plural(len(listed), 'wait')} missed only the shorter bound of the divided timeouts, which is no"
-            f" violation (up to {length} for {listed[0].promise}, against {bound})."
+            f" violation (up to {length} for {listed[0].guarantee}, against {deadline})."
         )
     return text

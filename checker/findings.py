@@ -1,8 +1,8 @@
-"""Collects what a promise has found, and decides what each finding counts as (docs/judging.md, "Doubts").
+"""Collects what a promise has found, and decides what each finding counts as (docs/checking.md, "Doubts").
 
 Every finding passes through here once.  The first rule that applies decides:
 
-1.  If a `Doubt` touches its own proof, it is a reason for unknown.  A wait has allowed for its doubts already.
+1.  If a `Uncertainty` touches its own proof, it is a reason for unknown.  A wait has allowed for its doubts already.
 2.  If a fault that changed a server's data can explain it, it is damage (`checker.facts.forgetting`).
 3.  If it rests on timing, and the timeouts were divided, it is unconfirmed (`checker.fast_runs`).
 4.  If a known limit covers it, it is only listed (`checker.gray_faults`).
@@ -15,12 +15,12 @@ from collections.abc import Collection, Iterable
 from typing import Any
 
 from onethrone.checker import catalog, gray_faults
-from onethrone.checker.damage import describe_causes
-from onethrone.checker.facts import names
+from onethrone.checker.facts import dns
 from onethrone.checker.facts.fact import Proof
-from onethrone.checker.facts.forgetting import damage
+from onethrone.checker.facts.forgetting import impact
 from onethrone.checker.facts.forgetting.changes import Change, as_faults
 from onethrone.checker.facts.table import Table
+from onethrone.checker.impact import describe_causes
 from onethrone.checker.interface import ViolationType
 from onethrone.checker.results import DATA_FAULT, NOT_TESTED, UNCONFIRMED, VIOLATIONS_MAX, Reason, Result, Violation
 from onethrone.checker.waits import Wait
@@ -31,15 +31,15 @@ class Findings:
 
     Args:
         table: The table that is judged.
-        promise: The name of the promise.
+        guarantee: The name of the promise.
         rests_on_timing: Whether a correct system may break the promise if its timeouts are too short.
     """
 
-    def __init__(self, table: Table, promise: str, rests_on_timing: bool = False) -> None:
+    def __init__(self, table: Table, guarantee: str, rests_on_timing: bool = False) -> None:
         self._table = table
-        self._result = Result(promise, True, judged=promise not in table.run.unjudged)
-        self._is_unconfirmed = rests_on_timing and table.run.speedup != 1 and self._result.judged
-        self._may_be_damage = self._result.judged or not catalog.is_liveness(promise)
+        self._result = Result(guarantee, True, checked=guarantee not in table.run.unchecked)
+        self._is_unconfirmed = rests_on_timing and table.run.speedup != 1 and self._result.checked
+        self._may_be_fault_impact = self._result.checked or not catalog.is_liveness(guarantee)
         self.count = 0
         """The number of findings, whatever they count as."""
 
@@ -86,7 +86,7 @@ class Findings:
         finding.since, finding.until = wait.since, wait.until
         named = {fault["fault"] for fault in gray}
         finding.faults = [*gray, *(fault for fault in finding.faults if fault["fault"] not in named)]
-        self.append(finding, (), gray_faults.doubt_of_limits(finding, self._table.run, wait.harsh_until))
+        self.append(finding, (), gray_faults.uncertainty_of_limits(finding, self._table.run, wait.harsh_until))
         return finding
 
     def new(
@@ -110,43 +110,45 @@ class Findings:
         self,
         finding: Violation,
         rests_on: Collection[Proof],
-        doubt: Reason | None = None,
+        uncertainty: Reason | None = None,
         causes: Collection[Change] = (),
     ) -> None:
-        """Applies the rules above.  The promise may add a `doubt` of its own, and the `causes` of a missing write."""
+        """Applies the rules above.  The promise may add an `uncertainty` of its own, and the `causes` of a missing
+        write.
+        """
         table, result = self._table, self._result
         self.count += 1
-        self._add_wrong_names(finding)
-        if general := table.doubt(rests_on, finding.servers, finding.time, finding.until or finding.time):
+        self._add_dns_faults(finding)
+        if general := table.uncertainty(rests_on, finding.servers, finding.time, finding.until or finding.time):
             self.add_unproven(finding, general.reason)
-        elif self._may_be_damage and (causes := causes or damage.causes_of(table, finding)):
-            self._add_damage(finding, causes)
-        elif doubt:
-            self.add_unproven(finding, doubt)
+        elif self._may_be_fault_impact and (causes := causes or impact.causes_of(table, finding)):
+            self._add_fault_impact(finding, causes)
+        elif uncertainty:
+            self.add_unproven(finding, uncertainty)
         elif self._is_unconfirmed:
             if not result.unconfirmed:
                 self.add_unproven(finding, Reason(UNCONFIRMED, f"the timeouts were divided by {table.run.speedup:g}"))
             result.unconfirmed.append(finding)
-        elif result.judged and gray_faults.apply_limits(finding, table.run):
+        elif result.checked and gray_faults.apply_limits(finding, table.run):
             result.known_limits.append(finding)
         else:
             result.violations.append(finding)
 
-    def add_unproven(self, finding: Violation, doubt: Reason) -> None:
+    def add_unproven(self, finding: Violation, uncertainty: Reason) -> None:
         """Adds a finding whose proof is in doubt, as a reason with the code of that doubt."""
-        message = f"not counted as a violation, because {doubt.message}: {finding.message}"
-        self._result.unknown.append(Reason(doubt.code, message, tuple(finding.servers)))
+        message = f"not counted as a violation, because {uncertainty.message}: {finding.message}"
+        self._result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers)))
 
-    def _add_damage(self, finding: Violation, causes: Iterable[Change]) -> None:
-        finding.faults, finding.excuse = as_faults(causes), DATA_FAULT
-        self._result.fault_damage.append(finding)
-        if damage.rule_of(finding) != "forgotten state":
+    def _add_fault_impact(self, finding: Violation, causes: Iterable[Change]) -> None:
+        finding.faults, finding.explained_by = as_faults(causes), DATA_FAULT
+        self._result.fault_impact.append(finding)
+        if impact.rule_of(finding) != "forgotten state":
             self.add_unproven(finding, Reason(DATA_FAULT, f"it may be damage from {describe_causes([finding])}"))
 
-    def _add_wrong_names(self, finding: Violation) -> None:
+    def _add_dns_faults(self, finding: Violation) -> None:
         span = (finding.since or finding.time, finding.until or finding.time)
-        if causes := {cause["fault"]: cause for cause in names.causes(self._table, self._table.run.ensemble, *span)}:
-            finding.message += f"; meanwhile, {names.describe(causes.values())}"
+        if causes := {cause["fault"]: cause for cause in dns.causes(self._table, self._table.run.ensemble, *span)}:
+            finding.message += f"; meanwhile, {dns.describe(causes.values())}"
             active = [causes.pop(fault["fault"], {}) | fault for fault in finding.faults]
             finding.faults = [*active, *causes.values()]
 
@@ -160,10 +162,10 @@ class Findings:
         """
         result = self._result
         result.stats, result.tested = stats, bool(self.count or not untested)
-        result.unknown += [*reasons, *([] if result.tested else [Reason(NOT_TESTED, untested)])]
+        result.inconclusive += [*reasons, *([] if result.tested else [Reason(NOT_TESTED, untested)])]
         result.violations.sort(key=lambda violation: violation.time)
         result.more_violations += len(result.violations[VIOLATIONS_MAX:])
-        for listed in (result.violations, result.unknown, result.unconfirmed, result.known_limits):
+        for listed in (result.violations, result.inconclusive, result.unconfirmed, result.known_limits):
             del listed[VIOLATIONS_MAX:]
-        result.valid = False if result.violations else "unknown" if result.unknown else True
+        result.valid = False if result.violations else "unknown" if result.inconclusive else True
         return result

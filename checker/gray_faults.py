@@ -1,4 +1,4 @@
-"""The faults that make a group gray, and the known limits that cover them (docs/judging.md, "Known limits").
+"""The faults that make a group gray, and the known limits that cover them (docs/checking.md, "Known limits").
 
 The model.  In a violation's `faults`, each fault that leaves a member or link gray has these fields too:
 
@@ -18,7 +18,7 @@ A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`.  The rules:
 
 >>> fault = {"fault": "f1", "f": "flap", "class": "bad link", "links": [["n1", "n2"], ["n2", "n1"]], "role": "leader"}
 >>> describe([fault]), to_toml(limit_of(fault | {"shape": "link"}))
-('a bad link n1 <-> n2 (flap f1)', '{ kind = "flap", role = "leader", shape = "link" }')
+('a bad link n1 <-> n2 (flap f1)', '{ type = "flap", role = "leader", shape = "link" }')
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ import msgspec
 
 from onethrone.checker.facts import members, sizes
 from onethrone.checker.facts.conditions import Majority, conditions
-from onethrone.checker.facts.fact import ON_LINKS, SLOWING, Doubt, Fact
+from onethrone.checker.facts.fact import ON_LINKS, SLOWING, Fact, Uncertainty
 from onethrone.checker.facts.faults import Fault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
@@ -41,10 +41,12 @@ from onethrone.checker.waits import Wait
 
 REMOVED_SERVER = "removed server"
 KNOWN_LIMIT = "known-limit"
-"""The `excuse` of a violation that a known limit covers.  The fault that matches is then the first of its `faults`."""
+"""The `explained_by` of a violation that a known limit covers.  The fault that matches is then the first of its
+`faults`.
+"""
 
 TOO_OLD = Reason("old-history", "this history is from before gray faults were judged")
-MAY_BE_LIMIT = Reason("in-doubt", "it is unclear whether the fault of a known limit was active all that time")
+MAY_BE_LIMIT = Reason("uncertain", "it is unclear whether the fault of a known limit was active all that time")
 
 LINKS_NAMED_MAX = 3
 _ON_HOSTS = {
@@ -56,10 +58,10 @@ _ON_HOSTS = {
 }
 
 
-def doubts(table: Table, majority: Majority, since: int, until: int) -> Iterator[Doubt]:
+def uncertainties(table: Table, majority: Majority, since: int, until: int) -> Iterator[Uncertainty]:
     """Applies rule 3 to a span of time, in ns."""
     if majority.gray and table.run.known_limits is None:
-        yield Doubt(TOO_OLD, ("wait",), since, until)
+        yield Uncertainty(TOO_OLD, ("wait",), since, until)
 
 
 def beside(table: Table, wait: Wait) -> list[dict[str, Any]]:
@@ -106,8 +108,8 @@ def _removal(table: Table, host: str, time: int) -> dict[str, Any]:
     removals = [op for op in changes.invokes.values() if (op.value.action, op.value.host) == ("remove", host)]
     op = max(removals, key=lambda op: (op.time <= time, op.value.change not in changes.failed, op.time))
     change, role = op.value, _role(table, [host], op.time)
-    kind = next((fault.f for fault in table.faults if fault.name == change.fault), op.f)
-    plain = {"fault": change.fault or change.change, "f": kind, "hosts": [host], "surely": True}
+    fault_type = next((fault.f for fault in table.faults if fault.name == change.fault), op.f)
+    plain = {"fault": change.fault or change.change, "f": fault_type, "hosts": [host], "surely": True}
     return plain | {"class": REMOVED_SERVER, "role": role, "members": [host], "change": change.change}
 
 
@@ -146,13 +148,14 @@ def name_limit(outage: Violation) -> str:
     """Names the known limit that covers an outage: "partition (deaf) of the leader"."""
     limit = limit_of(outage.faults[0])
     details = ", ".join(filter(None, [limit.shape, f"port {limit.port}" if limit.port else ""]))
-    kind = f"{limit.kind} ({details})" if details else limit.kind
-    return f"{kind} of {'the' if limit.role == 'leader' else 'a'} {limit.role}"
+    fault_type = f"{limit.type} ({details})" if details else limit.type
+    return f"{fault_type} of {'the' if limit.role == 'leader' else 'a'} {limit.role}"
 
 
 def to_toml(limit: KnownLimit) -> str:
     """Returns a limit as an item of `known_limits`, in a plan or a system file."""
-    fields = msgspec.to_builtins(limit)
+    # Not `to_builtins`, which would write the history's key `kind`.
+    fields = {key: value for key, value in msgspec.structs.asdict(limit).items() if value not in ("", None)}
     return "{ " + ", ".join(f"{key} = {msgspec.json.encode(value).decode()}" for key, value in fields.items()) + " }"
 
 
@@ -163,15 +166,15 @@ def apply_limits(outage: Violation, run: RunOp) -> bool:
     if any(_covers(fault, outage) for fault in listed):
         if unlisted := [fault for fault in gray if fault not in listed]:
             outage.message += f"; no known limit lists {describe(unlisted)}"
-        outage.excuse = KNOWN_LIMIT
+        outage.explained_by = KNOWN_LIMIT
         outage.faults = [*listed, *(fault for fault in outage.faults if fault not in listed)]
     elif gray and not listed:
         line = f"known_limits = [{to_toml(limit_of(gray[0]))}]"
         outage.message += f"; if you accept that, add this at the top of the plan or the system file: {line}"
-    return outage.excuse == KNOWN_LIMIT
+    return outage.explained_by == KNOWN_LIMIT
 
 
-def doubt_of_limits(outage: Violation, run: RunOp, harsh_until: int) -> Reason | None:
+def uncertainty_of_limits(outage: Violation, run: RunOp, harsh_until: int) -> Reason | None:
     """Applies rule 2 to an outage that may have lasted until this time, in ns."""
     covering = [fault for fault in _listed(outage, run) if _covers(fault, outage)]
     is_sure = any(fault["surely"] and _covers(fault, outage, harsh_until) for fault in covering)
@@ -184,4 +187,4 @@ def _listed(outage: Violation, run: RunOp) -> list[dict[str, Any]]:
 
 def _covers(fault: Mapping[str, Any], outage: Violation, until: int = 0) -> bool:
     ended: int = fault.get("until", FOREVER)
-    return max(until, outage.until or 0) - ended <= outage.numbers["bound_s"] * 1e9
+    return max(until, outage.until or 0) - ended <= outage.numbers["deadline_s"] * 1e9

@@ -1,6 +1,6 @@
 """Merges the results of several groups, each of which elects its own leader, into the results of the run.
 
-A promise is broken if it is broken in any group, and holds if it holds in all that could be judged (docs/judging.md,
+A promise is broken if it is broken in any group, and holds if it holds in all that could be judged (docs/checking.md,
 "Groups").  Statistics are added up, except for bounds and longest times, of which the maximum is taken.
 
     >>> one = Result("epochs", True, stats={"reports": 3})
@@ -35,7 +35,7 @@ class GroupVerdict(msgspec.Struct, omit_defaults=True):
     """The verdict on one group, in brief."""
 
     valid: Valid
-    broken: list[str]
+    violated: list[str]
     """The judged promises that it broke."""
     epochs: int
     longest_without_leader_s: float
@@ -53,7 +53,7 @@ def group_verdicts(
     return {
         group: GroupVerdict(
             combine(result.valid for result in results.values() if result.decides),
-            [result.name for result in results.values() if result.judged and result.valid is False],
+            [result.name for result in results.values() if result.checked and result.valid is False],
             results["unique-leader"].stats["epochs"],
             results["convergence"].stats.get("longest_without_leader_s", 0.0),
             results["convergence"].stats.get("longest_leaderless_s", 0.0),
@@ -65,17 +65,17 @@ def group_verdicts(
 
 
 def merge_all(
-    promises: Iterable[str], by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]
+    guarantees: Iterable[str], by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]
 ) -> dict[str, Result]:
     """Returns the run's result for each promise.
 
     Args:
-        promises: The names of the run's promises, in order.
+        guarantees: The names of the run's promises, in order.
         by_group: Group -> promise -> result.  The key None has the promises that belong to no group.
         labels: What people call some of the groups.
     """
     merged = {}
-    for name in promises:
+    for name in guarantees:
         results = {
             group: of_group[name] for group, of_group in by_group.items() if group is not None and name in of_group
         }
@@ -86,25 +86,25 @@ def merge_all(
     return merged
 
 
-def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]) -> Result:
+def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, str]) -> Result:
     """Merges one promise's `results`, by group.  Messages get the group's name."""
-    judged = {group: result for group, result in results.items() if result.judged}
-    judged = {group: result for group, result in judged.items() if result.decides} or judged
+    checked = {group: result for group, result in results.items() if result.checked}
+    checked = {group: result for group, result in checked.items() if result.decides} or checked
     violations = _merge_violations({group: result.violations for group, result in results.items()}, labels)
     known_limits = _merge_violations({group: result.known_limits for group, result in results.items()}, labels)
-    name_outages = _merge_violations({group: result.name_outages for group, result in results.items()}, labels)
+    dns_outages = _merge_violations({group: result.dns_outages for group, result in results.items()}, labels)
     return Result(
-        promise,
-        combine(result.valid for result in (judged or results).values()),
+        guarantee,
+        combine(result.valid for result in (checked or results).values()),
         violations[:VIOLATIONS_MAX],
         sum(result.violation_count for result in results.values()) - len(violations[:VIOLATIONS_MAX]),
-        _merge_reasons(judged or results, labels),
+        _merge_reasons(checked or results, labels),
         _merge_stats(result.stats for result in results.values()),
-        bool(judged),
-        any(result.tested for result in (judged or results).values()),
+        bool(checked),
+        any(result.tested for result in (checked or results).values()),
         known_limits=known_limits[:VIOLATIONS_MAX],
-        fault_damage=_merge_violations({group: result.fault_damage for group, result in results.items()}, labels),
-        name_outages=name_outages[:VIOLATIONS_MAX],
+        fault_impact=_merge_violations({group: result.fault_impact for group, result in results.items()}, labels),
+        dns_outages=dns_outages[:VIOLATIONS_MAX],
     )
 
 
@@ -122,7 +122,7 @@ def _merge_reasons(results: Mapping[str, Result], labels: Mapping[str, str]) -> 
     """Each reason once, with the groups that have it."""
     groups_by_reason: dict[Reason, list[str]] = {}
     for group, result in results.items():
-        for reason in result.unknown:
+        for reason in result.inconclusive:
             groups_by_reason.setdefault(reason, []).append(group)
     return [
         msgspec.structs.replace(
@@ -150,6 +150,6 @@ def _merge_stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
             if isinstance(number, dict):
                 merged[name] = _merge_stats([merged.get(name, {}), number])
                 continue
-            greatest = name.startswith(("longest", "bound"))
+            greatest = name.startswith(("longest", "deadline"))
             merged[name] = max(merged.get(name, 0), number) if greatest else merged.get(name, 0) + number
     return {name: round(number, 3) if isinstance(number, float) else number for name, number in merged.items()}

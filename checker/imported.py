@@ -1,7 +1,7 @@
 """What a history says about itself if it was made from logs: the `imported` field of the op `run`.
 
 Nobody knows which faults were active in such a history, or how far apart the clocks of its hosts were.  So only
-`unique-leader` is judged, which needs neither, and the verdict is never valid (docs/judging.md, "Imported histories").
+`unique-leader` is judged, which needs neither, and the verdict is never valid (docs/checking.md, "Imported histories").
 """
 
 from __future__ import annotations

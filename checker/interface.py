@@ -1,6 +1,6 @@
-"""What a built-in promise is: one `Promise`, which stands as `PROMISE` at the end of its module.
+"""What a built-in promise is: one `Guarantee`, which stands as `GUARANTEE` at the end of its module.
 
-The model.  A `Promise` holds everything that the rest of Onethrone knows about a promise: its name and statement, how
+The model.  A `Guarantee` holds everything that the rest of Onethrone knows about a promise: its name and statement, how
 it is checked, the types of its violations, and its sentences.  `checker.catalog` lists the modules.  Verdicts, reports,
 campaigns, system files and `onethrone list` derive what they need from there.
 
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, get_args
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.results import Result, Severity, Violation
 from onethrone.checker.vocabulary import ZAB
-from onethrone.checker.wording import Phrases, PromiseSummary
+from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 if TYPE_CHECKING:  # parsing needs the names of the promises, and the table needs parsing
     from onethrone.checker.facts.table import Table
@@ -30,20 +30,20 @@ Category = Literal["safety", "liveness"]
 """Safety: a report can break it, and nothing repairs it later.  Liveness: it breaks when something does not happen
 within a bound."""
 
-Need = Literal["epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "bounds", "step-downs"]
+Need = Literal["epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "deadlines", "step-downs"]
 """What a system must provide, beyond who leads: the epoch of each leader; each server's vote; the disk of a server that
 died; its epoch across restarts; a leader's evidence; clients that write and read; clients that append to lists; the
 timeouts from which bounds follow; a report when a leader gives up."""
 
 DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage", "refusal"]
-"""How a fault that changed a server's data can explain a violation (`checker.facts.forgetting.damage`)."""
+"""How a fault that changed a server's data can explain a violation (`checker.facts.forgetting.impact`)."""
 
 
-class Bound(NamedTuple):
+class DeadlineSpec(NamedTuple):
     """The time bound that every system states for a promise."""
 
     key: str
-    """Its field in `schema.Bounds`."""
+    """Its field in `schema.Deadlines`."""
     longest_stat: str
     """The key of `Result.stats` that has the longest time which was held against it."""
 
@@ -56,7 +56,7 @@ class ViolationType:
         code: Its stable name.  Programs group and compare failures by it, never by a message.
         severity: How bad it is.
         title: What happened, for a list of many runs: "two leaders shared an epoch".
-        damage: Returns what all violations of this type did to one run, for the headline, without a period.
+        impact: Returns what all violations of this type did to one run, for the headline, without a period.
         rank: Its place among the types of the same severity.  The lowest is the worst.
         extent: Returns a key that is greater for the worse of two violations.  Of equal ones, the earlier is worse.
         data_fault_rule: How a data fault can explain it.  Without a rule, it counts in spite of such faults.
@@ -65,7 +65,7 @@ class ViolationType:
     code: str
     severity: Severity
     title: str
-    damage: Callable[[Phrases], str]
+    impact: Callable[[Phrases], str]
     rank: int = 1000
     extent: Callable[[Violation], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
@@ -81,7 +81,7 @@ def by_number(name: str) -> Callable[[Violation], tuple[float, ...]]:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Promise:
+class Guarantee:
     """The declaration of a built-in promise.  The first five fields are required.
 
     Texts may contain `{leader}` and `{epoch}`, which become the system's own words.
@@ -95,12 +95,12 @@ class Promise:
         needs: What a system must provide for it.  System files and attached servers cannot provide everything.
         opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
         presumed: Whether a system file makes it without a claim.  A run that judges nothing else is not valid.
-        claimed_with: The promise whose bound it shares.  A system makes both or neither.
+        declared_with: The promise whose bound it shares.  A system makes both or neither.
         needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
         election: The kind of election that it applies to.
         per_group: Whether `check` gets the table of each group in turn.  Otherwise it gets that of the run.
-        bound: Its time bound, if systems state one.
-        is_broken_unclaimed: Returns whether the summary mentions the violations in a result that is not judged.
+        deadline: Its time bound, if systems state one.
+        warns_if_unenforced: Returns whether the summary mentions the violations in a result that is not judged.
         stat_labels: Labels for those keys of `Result.stats` that do not explain themselves.
         condition: What lasts during a violation that has a span, for the timeline: "no common {leader}".
         held: Returns a clause for the summary of a valid run in which it held.
@@ -116,17 +116,17 @@ class Promise:
     needs: tuple[Need, ...] = ()
     opt_in: bool = False
     presumed: bool = False
-    claimed_with: str = ""
+    declared_with: str = ""
     needs_faults: bool = True
     election: ElectionKind = AMONG_SERVERS
     per_group: bool = True
-    bound: Bound | None = None
-    is_broken_unclaimed: Callable[[Result], bool] = lambda _: True
+    deadline: DeadlineSpec | None = None
+    warns_if_unenforced: Callable[[Result], bool] = lambda _: True
     stat_labels: Mapping[str, str] = field(default_factory=dict)
     condition: str = ""
-    held: Callable[[PromiseSummary], str] = lambda _: ""
-    unharmed: Callable[[PromiseSummary], str] = lambda _: ""
-    remark: Callable[[PromiseSummary], str] = lambda _: ""
+    held: Callable[[GuaranteeSummary], str] = lambda _: ""
+    unharmed: Callable[[GuaranteeSummary], str] = lambda _: ""
+    remark: Callable[[GuaranteeSummary], str] = lambda _: ""
 
     @property
     def needs_election(self) -> bool:

@@ -1,4 +1,4 @@
-"""Who is a member, and who votes, at each instant (docs/judging.md, "Changes of membership").
+"""Who is a member, and who votes, at each instant (docs/checking.md, "Changes of membership").
 
 The model.  A run declares all its hosts at the start, spare ones too.  A host is a *voter*, a *learner*, or no member.
 A *change* gives one host another role.  The controller records it as the op `reconfigure`, and records what each server

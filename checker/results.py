@@ -1,6 +1,6 @@
 """What a promise reports: violations, reasons for an unknown verdict, and the result that holds both.
 
-The three outcomes are Jepsen's: `True`, `False` and "unknown" (`jepsen.checker`).  docs/judging.md lists the codes of
+The three outcomes are Jepsen's: `True`, `False` and "unknown" (`jepsen.checker`).  docs/checking.md lists the codes of
 violations ("What must hold") and of reasons ("The verdict").
 """
 
@@ -17,7 +17,8 @@ Severity = Literal["critical", "high", "medium"]
 """Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
 
 DATA_FAULT = "data-fault"
-"""The `excuse` of the damage that a fault did to a server's data, and the code of the reason that it may leave."""
+"""The `explained_by` of the damage that a fault did to a server's data, and the code of the reason that it may leave.
+"""
 
 NOT_TESTED = "not-tested"
 """The reason code of a promise that the run never exercised."""
@@ -32,14 +33,14 @@ UNCONFIRMED = "unconfirmed"
 class Violation(msgspec.Struct, omit_defaults=True):
     """One violation of a promise, as a verdict stores it.  `custom.with_ops` makes the public one from it."""
 
-    promise: str
+    guarantee: str
     message: str
     """For people.  Programs use `code` and `numbers`."""
     ops: list[int]
     """Indexes of the ops that prove it."""
     servers: list[str]
     faults: list[dict[str, Any]]
-    """The faults that may have been active then, each as {"fault": name, "f": kind, "hosts": [...], "surely": bool}."""
+    """The faults that may have been active then, each as {"fault": name, "f": type, "hosts": [...], "surely": bool}."""
     time: int
     """When the promise broke, in nanoseconds of the run.  For a liveness promise, when the bound expired."""
     since: int | None = None
@@ -56,21 +57,21 @@ class Violation(msgspec.Struct, omit_defaults=True):
     leader: str | None = None
     """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader.  For
     `overlap` and the codes of tokens, the newer candidate.  For a failover that was due, the lost primary."""
-    excuse: str | None = None
-    """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
+    explained_by: str | None = None
+    """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.allowances.ALLOWANCES`.
     For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit".
-    For an outage under wrong names, "wrong-name"."""
+    For an outage under wrong names, "dns-fault"."""
     spans: list[tuple[int, int]] = []
     """For an `overlap`, the parts from `since` to `until` in which neither candidate was silent."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Why a promise, or a whole run, is unknown (docs/judging.md, "The verdict", lists the codes)."""
+    """Why a promise, or a whole run, is unknown (docs/checking.md, "The verdict", lists the codes)."""
 
     code: str
     message: str
     servers: tuple[str, ...] = ()
-    promise: str | None = None
+    guarantee: str | None = None
     """In a verdict's list, the promise that it belongs to; None if it concerns the whole run."""
     groups: tuple[str, ...] = ()
 
@@ -83,11 +84,11 @@ class Result(msgspec.Struct):
     violations: list[Violation] = []
     more_violations: int = 0
     """Violations beyond those that are listed."""
-    unknown: list[Reason] = []
+    inconclusive: list[Reason] = []
     """Why it is unknown, or not judged."""
     stats: dict[str, Any] = {}
     """What the promise counted and measured.  Keys that end in `_s` are seconds."""
-    judged: bool = True
+    checked: bool = True
     """False if the result is only shown, and does not count toward the verdict."""
     tested: bool = True
     """False if the run never exercised the promise, so that it neither held nor broke."""
@@ -99,15 +100,15 @@ class Result(msgspec.Struct):
     """The violations that would count, if the timeouts had not been divided (`checker.fast_runs`)."""
     limits: list[Violation] = []
     """The overlaps that no lease could have prevented.  `results.json` has them with the verdict."""
-    fault_damage: list[Violation] = []
+    fault_impact: list[Violation] = []
     """The findings that data faults explain.  `results.json` has them with the verdict."""
-    name_outages: list[Violation] = []
-    """What wrong names have cost (`checker.name_outages`).  `Verdict.name_outages` leaves out the repetitions."""
+    dns_outages: list[Violation] = []
+    """What wrong names have cost (`checker.dns_outages`).  `Verdict.dns_outages` leaves out the repetitions."""
 
     @property
     def reasons(self) -> list[str]:
-        """The messages of `unknown`."""
-        return [reason.message for reason in self.unknown]
+        """The messages of `inconclusive`."""
+        return [reason.message for reason in self.inconclusive]
 
     @property
     def must_be_tested(self) -> bool:
@@ -117,17 +118,17 @@ class Result(msgspec.Struct):
     @property
     def decides(self) -> bool:
         """Whether the result counts toward the verdict.  An untested promise does not, unless it must be tested."""
-        merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.unknown)
-        return self.judged and (not merely_untested or self.must_be_tested)
+        merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.inconclusive)
+        return self.checked and (not merely_untested or self.must_be_tested)
 
     @property
     def status(self) -> str:
-        """One of "valid", "invalid", "unknown", "not tested", "reported" (measured only), and "not judged"."""
-        if not self.judged:
-            return "reported" if self.stats else "not judged"
+        """One of "passed", "failed", "inconclusive", "not tested", "reported" (measured only), and "not checked"."""
+        if not self.checked:
+            return "reported" if self.stats else "not checked"
         if not self.tested and not self.decides:
             return "not tested"
-        return "valid" if self.valid is True else "invalid" if self.valid is False else "unknown"
+        return "passed" if self.valid is True else "failed" if self.valid is False else "inconclusive"
 
     @property
     def violation_count(self) -> int:
@@ -135,9 +136,9 @@ class Result(msgspec.Struct):
         return len(self.violations) + self.more_violations
 
 
-def not_reported(promise: str, reason: str) -> Result:
+def not_reported(guarantee: str, reason: str) -> Result:
     """Returns the unjudged result of a promise whose data the system did not report.  `reason` says what is missing."""
-    return Result(promise, "unknown", unknown=[Reason("not-reported", reason)], judged=False)
+    return Result(guarantee, "unknown", inconclusive=[Reason("not-reported", reason)], checked=False)
 
 
 def seconds(ns: int) -> float:

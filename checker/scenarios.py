@@ -1,4 +1,4 @@
-"""Which scenarios a run has reached (docs/judging.md, "Scenarios").  That changes no verdict.
+"""Which scenarios a run has reached (docs/checking.md, "Scenarios").  That changes no verdict.
 
 The model.  A scenario is a short sequence of faults with a point, such as a restart that falls within an election.
 Its faults may all take effect and still miss that point.  The op `run` lists the *signs* of each scenario, and each
@@ -69,7 +69,7 @@ def of(table: Table) -> dict[str, Reach]:
 
 
 def _reach(table: Table, faults: list[Fault], until: int, signs: list[str]) -> Reach:
-    verified = [fault for fault in faults if fault.started and not fault.met_nothing]
+    verified = [fault for fault in faults if fault.started and not fault.had_no_effect]
     if not verified:
         return Reach(1)
     occurrence = Occurrence(table, verified, until)
@@ -85,7 +85,7 @@ def unreached(scenarios: Mapping[str, Reach]) -> dict[str, str]:
 def describe(scenarios: Mapping[str, Reach]) -> str:
     """Returns a sentence on those that were reached; empty if the run has no scenarios.
 
-    >>> describe({"stale-voter": Reach(3, 2), "long-cut": Reach()})
+    >>> describe({"stale-voter": Reach(3, 2), "long-partition": Reach()})
     'Reached 1 of 2 scenarios: stale-voter (2).'
     """
     reached = [f"{name} ({reach.reached:,})" for name, reach in scenarios.items() if reach.reached]
@@ -96,11 +96,11 @@ def describe(scenarios: Mapping[str, Reach]) -> str:
 def describe_briefly(scenarios: Mapping[str, Reach]) -> str:
     """Returns their number, for a verdict.  It names only a missing long cut, which no other fault can stand in for.
 
-    >>> describe_briefly({"stale-voter": Reach(3, 2), "long-cut": Reach()})
+    >>> describe_briefly({"stale-voter": Reach(3, 2), "long-partition": Reach()})
     'Reached 1 of 2 scenarios; no long cut was tested.'
     """
     missed = unreached(scenarios)
-    caveat = "; no long cut was tested" if "long-cut" in missed else ""
+    caveat = "; no long cut was tested" if "long-partition" in missed else ""
     return (
         f"Reached {len(scenarios) - len(missed)} of {plural(len(scenarios), 'scenario')}{caveat}." if scenarios else ""
     )

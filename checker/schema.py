@@ -11,10 +11,13 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from onethrone import _old_api
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.imported import Imported
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.quorums import Quorum
+from onethrone.checker.replication import Replication
+from onethrone.checker.units import SECONDS_MAX, Seconds
 from onethrone.checker.vocabulary import RAFT, ZAB, Vocabulary
 
 SCHEMA = 1
@@ -24,14 +27,11 @@ Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 ServerPhase = Literal["election", "discovery", "synchronization", "broadcast"]
 Count = Annotated[int, msgspec.Meta(ge=0)]
 """An epoch, an interval, a weight: never negative."""
-BOUND_MAX_S = 10**9
-Bound = Annotated[float, msgspec.Meta(ge=0, le=BOUND_MAX_S)]
-"""Seconds, at most 30 years: beyond that the nanoseconds of a violation leave 64 bits."""
 
 BOOT_S = 15.0
-"""The default for `Bounds.boot_s`."""
+"""The default for `Deadlines.boot_s`."""
 DETECTION_S = 1.0
-"""The default for `Bounds.detection_s`, if the run has no settings to derive it from."""
+"""The default for `Deadlines.detection_s`, if the run has no settings to derive it from."""
 
 CLIENT_TIMEOUT_S = 2.0
 """The default for `RunOp.client_timeout_s`, and for the clients of a run."""
@@ -94,69 +94,73 @@ class EnsembleSettings(msgspec.Struct):
     max_notification_interval_ms: Count = 60_000
 
 
-class Bounds(msgspec.Struct):
+class Deadlines(msgspec.Struct):
     """Bounds in seconds.  A null one follows from the settings, as in histories of version 0.1."""
 
-    convergence_s: Bound | None = None
-    stepping_down_s: Bound | None = None
-    boot_s: Bound | None = None
+    convergence_s: Seconds | None = None
+    stepping_down_s: Seconds | None = None
+    boot_s: Seconds | None = None
     """From a server's start to its first report."""
-    restart_s: Bound | None = None
+    restart_s: Seconds | None = None
     """A longer time for that, if `--start-timeout` or a health check allows one."""
-    detection_s: Bound | None = None
+    detection_s: Seconds | None = None
     """The shortest silence that can trip the system's failure detector."""
-    availability_s: Bound | None = None
+    availability_s: Seconds | None = None
     """How long a healthy majority may refuse writes, if the system's own waits exceed `convergence_s`."""
     lost_writes: Count | None = None
-    lost_writes_s: Bound | None = None
+    lost_writes_s: Seconds | None = None
     """With `replication`, how many writes `durability` lets a run lose, and in how long a window.  If neither is
     given, it may lose none."""
-    two_primaries_s: Bound | None = None
+    two_primaries_s: Seconds | None = None
     """With `replication`, for how long `unique-leader` lets two primaries take writes."""
 
 
 LIMITS = {"lost_writes": "durability", "lost_writes_s": "durability", "two_primaries_s": "unique-leader"}
-"""The fields of `Bounds` that are limits for a primary, each with the promise that it claims."""
+"""The fields of `Deadlines` that are limits for a primary, each with the promise that it claims."""
 
 
 class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How long a wrong name can outlast its fault in a system's processes, in seconds (`checker.facts.names`).
+    """How long a wrong name can outlast its fault in a system's processes, in seconds (`checker.facts.dns`).
 
     The defaults are the longest of the common runtimes, so a system that states nothing is not accused of them.
     """
 
-    timeout_s: Bound = 10.0
+    timeout_s: Seconds = 10.0
     """How long a lookup waits for a silent resolver.  glibc and Go try twice, for 5 s each (resolv.conf(5))."""
-    cache_s: Bound = 30.0
+    cache_s: Seconds = 30.0
     """How long an address is remembered.  The default is the JVM's `networkaddress.cache.ttl`."""
-    negative_cache_s: Bound = 10.0
+    negative_cache_s: Seconds = 10.0
     """How long a failed lookup is remembered.  The default is the JVM's `networkaddress.cache.negative.ttl`."""
 
 
-class FastBounds(msgspec.Struct, frozen=True):
+class FastDeadlines(msgspec.Struct, frozen=True):
     """The bounds that follow from the divided timeouts of a fast run, in seconds.  They convict nobody."""
 
-    convergence_s: Bound
-    stepping_down_s: Bound
-    takeover_s: Bound | None = None
+    convergence_s: Seconds
+    stepping_down_s: Seconds
+    failover_deadline_s: Seconds | None = msgspec.field(default=None, name="takeover_s")
 
     @property
     def shortest_s(self) -> float:
         """The shortest one that the run has a promise for."""
-        return min(self.convergence_s, self.stepping_down_s) if self.takeover_s is None else self.takeover_s
+        return (
+            min(self.convergence_s, self.stepping_down_s)
+            if self.failover_deadline_s is None
+            else self.failover_deadline_s
+        )
 
 
 class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The lease for which a run's candidates compete (docs/judging.md, "Leases").  The participants are its store."""
+    """The lease for which a run's candidates compete (docs/checking.md, "Leases").  The participants are its store."""
 
     store: str
     """The name of the store's system, or "none" if the candidates only talk to each other."""
-    duration_s: Bound
-    takeover_s: Bound
-    """The bound of the promise `takeover`."""
-    grace_s: Bound
+    duration_s: Seconds
+    failover_deadline_s: Seconds = msgspec.field(name="takeover_s")
+    """The bound of the promise `failover`."""
+    grace_s: Seconds
     """How long a candidate may still act after a pause that cost it the lease."""
-    tolerance_s: Bound = 0.0
+    tolerance_s: Seconds = 0.0
     """The longest overlap that is no violation."""
     strict: bool = False
     """Whether an overlap is a violation even if no lease could have prevented it."""
@@ -166,8 +170,8 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether acts come from a probe.  What a probe sees may outlive the candidate's process."""
     volatile: bool = False
     """Whether the store forgets its locks when one of its servers restarts."""
-    takeover_stated: bool = False
-    """Whether the user stated `takeover_s`, so that it holds even if `duration_s` is assumed."""
+    is_deadline_stated: bool = msgspec.field(default=False, name="takeover_stated")
+    """Whether the user stated `failover_deadline_s`, so that it holds even if `duration_s` is assumed."""
 
     @property
     def duration_ns(self) -> int:
@@ -175,9 +179,9 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
         return round(self.duration_s * 1e9)
 
     @property
-    def takeover_ns(self) -> int:
-        """`takeover_s` in nanoseconds."""
-        return round(self.takeover_s * 1e9)
+    def failover_deadline_ns(self) -> int:
+        """`failover_deadline_s` in nanoseconds."""
+        return round(self.failover_deadline_s * 1e9)
 
     @property
     def grace_ns(self) -> int:
@@ -200,42 +204,23 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
         return min(self.duration_ns // 4, 10**9)
 
 
-class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How a primary is replaced, if its replicas do not vote (docs/judging.md, "Primaries")."""
+class RecordedReplication(Replication, frozen=True):
+    """`Replication` as the history stores it, with the key that histories have always had for `coordinators`."""
 
-    deciders: tuple[str, ...] = ()
-    """The servers of the store, or the Sentinels: services by name, and members by host.  None: they are out of reach
-    of the run's faults."""
-    quorum: Count = 0
-    """How many deciders must agree, if that is more than a majority."""
-    ineligible: tuple[str, ...] = ()
-    """The members that the settings never promote, by host."""
-    holds_lock: bool = False
-    """Whether the deciders are a store, and a primary steps down when it cannot renew its lock there."""
-    failsafe: bool = False
-    """Whether it stays all the same while it reaches every replica."""
-    replicas_required: Count = 0
-    """How many replicas a primary must reach to acknowledge a write."""
-    synchronous: bool = False
-    """Whether only a synchronous standby is promoted, and commits wait for it."""
-    agent: str = ""
-    """The program beside each server that holds its lock, and promotes and demotes it, such as "patroni"."""
-    settle_s: Bound = 0.0
-    """For how long a replica must have followed before the deciders know that they can promote it."""
-    rewinds: bool = True
-    """Whether a member that has diverged from the primary is made to follow it all the same."""
-    rewind_setting: str = ""
-    """The setting that would allow that, such as "use_pg_rewind"; for messages."""
-    loss_setting: str = ""
-    """The setting that would limit lost writes, such as "synchronous_mode_strict"; for messages."""
-    fencing_setting: str = ""
-    """The setting that would limit the time with two primaries; for messages."""
+    coordinators: tuple[str, ...] = msgspec.field(default=(), name="deciders")
 
 
-class KnownLimit(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A gray fault that a system is known not to survive (docs/judging.md, "Known limits").  All fields must match."""
+class KnownLimit(
+    msgspec.Struct,
+    metaclass=_old_api.StructWithOldKeywords,
+    frozen=True,
+    forbid_unknown_fields=True,
+    omit_defaults=True,
+):
+    """A gray fault that a system is known not to survive (docs/checking.md, "Known limits").  All fields must match."""
 
-    kind: str = ""
+    type: str = msgspec.field(default="", name="kind")
+    """The fault type. Plans and system files call it `type`; the history calls it `kind`."""
     role: Literal["leader", "follower"] | None = None
     """"leader" if a server that the fault was aimed at leads when it begins."""
     shape: str = ""
@@ -253,20 +238,20 @@ class RunOp(msgspec.Struct):
     seed: int | str | None = None
     system: str = ""
     quorum: QuorumRule = msgspec.field(default_factory=lambda: QuorumRule("majority"))
-    bounds: Bounds = msgspec.field(default_factory=Bounds)
+    deadlines: Deadlines = msgspec.field(default_factory=Deadlines, name="bounds")
     lookup_times: LookupTimes = LookupTimes()
     speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1
     """The factor by which the system's timeouts were divided (`checker.fast_runs`)."""
-    fast_bounds: FastBounds | None = None
-    """Only in a fast run.  `bounds` and `lease.takeover_s` are then those at the user's own settings."""
+    fast_deadlines: FastDeadlines | None = msgspec.field(default=None, name="fast_bounds")
+    """Only in a fast run.  `deadlines` and `lease.failover_deadline_s` are then those at the user's own settings."""
     low_thresholds: dict[str, int] = {}
     """The system's thresholds for snapshots and batches that this run lowered, with their values."""
     groups: dict[str, list[str]] | None = None
     """Group -> its members; None: the run has one group, which has no name."""
-    unjudged: list[str] = []
+    unchecked: list[str] = msgspec.field(default_factory=list, name="unjudged")
     """Promises that the system does not claim, or does not report enough data for."""
-    claimed: list[str] = []
-    """The opt-in promises that the system claims.  Parsing adds the others to `unjudged`."""
+    enforced_opt_ins: list[str] = msgspec.field(name="claimed", default_factory=list)
+    """The opt-in promises that the system claims.  Parsing adds the others to `unchecked`."""
     known_limits: list[KnownLimit] | None = None
     """None in a history from before `gray-failures`.  Its faults have no sizes, and that promise convicts nobody."""
     why: Any = None
@@ -283,9 +268,9 @@ class RunOp(msgspec.Struct):
     """The `delay_ms` and `jitter_ms` of every link, for the whole run.  The bounds include it already."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
-    heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")
+    heal_after_s: Seconds | None = msgspec.field(default=None, name="lease_s")
     """The run gives up on a host that has been silent for twice this time."""
-    start_timeout_s: Bound | None = None
+    start_timeout_s: Seconds | None = None
     """The longest that the run waits for its servers and services to start.  The checkers do not use it."""
     complete_reports: bool | None = None
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
@@ -301,7 +286,7 @@ class RunOp(msgspec.Struct):
     """The hosts whose servers vote and serve no clients, such as arbiters.  They need no final read."""
     dirty_reads: bool = False
     """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
-    client_timeout_s: Bound | None = None
+    client_timeout_s: Seconds | None = None
     """How long a client waits for an answer.  A run that states it has clients that try to write all the time."""
     must_recover: bool = False
     """Whether the system should elect a leader even if `convergence` is unjudged, since only its bound is unknown."""
@@ -319,11 +304,13 @@ class RunOp(msgspec.Struct):
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     lease: LeaseTerms | None = None
     """None unless candidates compete for a lease."""
-    replication: Replication | None = None
+    replication: RecordedReplication | None = None
     """None unless the members are a primary and its replicas, whose failover others decide."""
     libraries: dict[str, str] = {}
     """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
-    promises: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = {}
+    custom_guarantees: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = msgspec.field(
+        name="promises", default_factory=dict
+    )
     """Custom promises: name -> where its function is.  The checkers never load one."""
     workload: str = ""
     """Where the custom client class is, if one took the place of ours."""
@@ -345,7 +332,7 @@ class RunOp(msgspec.Struct):
         return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
 
     @property
-    def subject(self) -> str:
+    def cluster_under_test(self) -> str:
         """What the verdict is about: the members' services or systems if the run names them, or else its system."""
         names = dict.fromkeys(server.system for server in self.ensemble.values() if server.system)
         return join_with_and(list(names)) or self.system or "the cluster"
@@ -373,8 +360,8 @@ class RunOp(msgspec.Struct):
         Servers notice a loss in `sync_limit` ticks, and have each other's votes after one notification interval.  The
         three steps of discovery and synchronization take at most `init_limit` ticks each.  A second is for busy hosts.
         """
-        if self.bounds.convergence_s is not None:
-            return round(self.bounds.convergence_s * 1e9)
+        if self.deadlines.convergence_s is not None:
+            return round(self.deadlines.convergence_s * 1e9)
         ticks = 3 * self.settings.init_limit + self.settings.sync_limit
         return (ticks * self.settings.tick_ms + self.settings.max_notification_interval_ms + 1000) * 1_000_000
 
@@ -384,20 +371,20 @@ class RunOp(msgspec.Struct):
 
         A leader gives up on a follower after either limit, and counts its followers once in each whole tick.
         """
-        if self.bounds.stepping_down_s is not None:
-            return round(self.bounds.stepping_down_s * 1e9)
+        if self.deadlines.stepping_down_s is not None:
+            return round(self.deadlines.stepping_down_s * 1e9)
         ticks = max(self.settings.init_limit, self.settings.sync_limit) + 2
         return (ticks * self.settings.tick_ms + 1000) * 1_000_000
 
     @property
     def boot_ns(self) -> int:
         """The boot time that the system declares, in nanoseconds.  A fault explains a crash for no longer than this."""
-        return round((BOOT_S if self.bounds.boot_s is None else self.bounds.boot_s) * 1e9)
+        return round((BOOT_S if self.deadlines.boot_s is None else self.deadlines.boot_s) * 1e9)
 
     @property
     def boot_deadline_ns(self) -> int:
         """How long a server may take from its start to its first report, in nanoseconds."""
-        return max(self.boot_ns, round((self.bounds.restart_s or 0) * 1e9))
+        return max(self.boot_ns, round((self.deadlines.restart_s or 0) * 1e9))
 
     @property
     def client_timeout_ns(self) -> int:
@@ -407,8 +394,8 @@ class RunOp(msgspec.Struct):
     @property
     def detection_ns(self) -> int:
         """The shortest silence that can trip the system's failure detector, in nanoseconds."""
-        if self.bounds.detection_s is not None:
-            return round(self.bounds.detection_s * 1e9)
+        if self.deadlines.detection_s is not None:
+            return round(self.deadlines.detection_s * 1e9)
         return self.settings.sync_limit * self.settings.tick_ms * 1_000_000 or round(DETECTION_S * 1e9)
 
     @property
@@ -422,26 +409,26 @@ class RunOp(msgspec.Struct):
         return sorted((h for h, s in self.ensemble.items() if s.role == "candidate"), key=self.sid)
 
     @property
-    def deciders(self) -> list[str]:
+    def coordinators(self) -> list[str]:
         """The hosts that decide the failover of a primary, in the order of their sids."""
-        names = self.replication.deciders if self.replication else ()
+        names = self.replication.coordinators if self.replication else ()
         services = [host for host, service in self.services.items() if service.name in names]
         return sorted([*services, *(host for host in self.ensemble if host in names)], key=self.sid)
 
     @property
-    def deciders_needed(self) -> int:
+    def coordinators_needed(self) -> int:
         """How many of them must agree on a failover."""
-        return max(len(self.deciders) // 2 + 1, self.replication.quorum if self.replication else 0)
+        return max(len(self.coordinators) // 2 + 1, self.replication.quorum if self.replication else 0)
 
-    def at_fast_bounds(self) -> RunOp:
+    def at_fast_deadlines(self) -> RunOp:
         """Returns the run as if its divided timeouts were the user's own settings."""
-        if (fast := self.fast_bounds) is None:
+        if (fast := self.fast_deadlines) is None:
             return self
         replace, lease = msgspec.structs.replace, self.lease
-        bounds = replace(self.bounds, convergence_s=fast.convergence_s, stepping_down_s=fast.stepping_down_s)
-        if lease is not None and fast.takeover_s is not None:
-            lease = replace(lease, takeover_s=fast.takeover_s)
-        return replace(self, bounds=bounds, lease=lease, speedup=1, fast_bounds=None)
+        deadlines = replace(self.deadlines, convergence_s=fast.convergence_s, stepping_down_s=fast.stepping_down_s)
+        if lease is not None and fast.failover_deadline_s is not None:
+            lease = replace(lease, failover_deadline_s=fast.failover_deadline_s)
+        return replace(self, deadlines=deadlines, lease=lease, speedup=1, fast_deadlines=None)
 
     def for_group(self, group: str) -> RunOp:
         """Returns the run as one group sees it: its members vote by majority, and all other servers are observers.
@@ -612,11 +599,11 @@ class StatusAnswer(msgspec.Struct):
     group: str | None = None
 
 
-Duration = Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)]
+Duration = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
 """Nanoseconds."""
 
 
-class Act(msgspec.Struct, gc=False):
+class WorkReport(msgspec.Struct, gc=False):
     """The value of `act`: a candidate did the leader's work once, at most `window_ns` before the op's time.
 
     The op's `time_error` widens that window on both sides.
@@ -751,22 +738,22 @@ class Repaired(msgspec.Struct):
 class Starved(msgspec.Struct):
     """The value of `starved`: from now on, the host's processes are short of CPU time."""
 
-    late_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
+    late_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)] | None = None
     stood_still: bool | None = None
 
 
 class Recovered(msgspec.Struct):
     """The value of `recovered`: the host is no longer short of CPU time."""
 
-    longest_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
+    longest_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)] | None = None
 
 
 class CpuWait(msgspec.Struct, frozen=True, gc=False):
     """The value of `cpu-wait`: how the server spent the last `span_ns`, while other processes competed for the CPU."""
 
-    span_ns: Annotated[int, msgspec.Meta(gt=0, le=BOUND_MAX_S * 10**9)]
-    ran_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)]
-    waited_ns: Annotated[int, msgspec.Meta(gt=0, le=BOUND_MAX_S * 10**9)]
+    span_ns: Annotated[int, msgspec.Meta(gt=0, le=SECONDS_MAX * 10**9)]
+    ran_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
+    waited_ns: Annotated[int, msgspec.Meta(gt=0, le=SECONDS_MAX * 10**9)]
 
 
 class Size(msgspec.Struct, frozen=True, gc=False):
@@ -774,9 +761,9 @@ class Size(msgspec.Struct, frozen=True, gc=False):
 
     loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
     """The share of the packets that it loses."""
-    delay_s: Bound = 0.0
+    delay_s: Seconds = 0.0
     """The most by which it delays a packet, a sync or a timer, or by which a clock jumps."""
-    drift: Bound = 0.0
+    drift: Seconds = 0.0
     """The share by which a clock runs fast or slow."""
 
 
@@ -786,7 +773,7 @@ class Lookups(msgspec.Struct, frozen=True):
     answer: Literal["nxdomain", "servfail", "timeout", "slow", "stale"]
     names: dict[str, str] = {}
     """Each wrong name, and the host that it belongs to."""
-    delay_s: Bound | None = None
+    delay_s: Seconds | None = None
     """By how much a slow answer is late."""
     addresses: dict[str, str] = {}
     """By name, the address that a stale answer gives."""
@@ -813,7 +800,7 @@ class FaultOp(msgspec.Struct, gc=False):
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
     corrupts: bool | None = None
-    cuts_clients: bool | None = None
+    isolates_clients: bool | None = msgspec.field(default=None, name="cuts_clients")
     is_load: bool | None = None
     """Whether it is a burst of writes, which is no fault for any promise."""
     lookups: Lookups | None = None
@@ -880,7 +867,7 @@ class RestartLoop(msgspec.Struct):
     """A service that its policy restarted again and again, also after the set-up, with whatever exit code."""
 
     restarts: int
-    longest_up_s: Bound
+    longest_up_s: Seconds
     succeeded: bool
     """Whether its last exit code was 0."""
     uses_servers: bool
@@ -917,7 +904,7 @@ class End(msgspec.Struct):
     """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
     services: dict[str, ServiceEnd] = {}
     """By name, what ran beside the servers (`checker.facts.services`)."""
-    setup_s: Bound = 0
+    setup_s: Seconds = 0
     """How long servers ran before the time at which the history has their first reports."""
     setup_exits: dict[str, int] = {}
     """Host -> how often its server exited before it first joined, and was restarted.  The history leaves those out."""

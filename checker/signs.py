@@ -19,12 +19,12 @@ from onethrone.checker.facts.leaderships import leaderships, quorum_at
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 
-LONG_CUT_NS = 26_000_000_000
+LONG_PARTITION_NS = 26_000_000_000
 """By now, TCP waits as long again for its next retransmission."""
 
 
 class Absence(NamedTuple):
-    """A fault kept a server `down`, `paused`, or `cut` off from every quorum.  Times are in ns."""
+    """A fault kept a server `down`, `paused`, or `isolated` from every quorum.  Times are in ns."""
 
     how: str
     host: str
@@ -73,19 +73,21 @@ def _wins(table: Table) -> list[Op]:
 
 
 def _absences(table: Table, fault: Fault) -> Iterator[Absence]:
-    cuts: dict[str, dict[str, Intervals]] = defaultdict(dict)
+    dropped_links: dict[str, dict[str, Intervals]] = defaultdict(dict)
     for fact, extent in fault.effects.items():
         if fact.kind in ("down", "paused") and fact.host in table.run.ensemble:
             yield from (Absence(fact.kind, fact.host, fault, *span) for span in extent.recorded)
         elif fact.kind == "drops":
-            cuts[fact.host][fact.peer] = cuts[fact.peer][fact.host] = extent.recorded
-    quorum, deciders = quorum_at(table, fault.since), table.run.deciders
+            dropped_links[fact.host][fact.peer] = dropped_links[fact.peer][fact.host] = extent.recorded
+    quorum, coordinators = quorum_at(table, fault.since), table.run.coordinators
     for host in table.run.ensemble:
-        has_deciders = 2 * len(cuts[host].keys() & deciders) < len(deciders)
-        if cuts[host] and not (
-            has_deciders if deciders else quorum.is_quorum(table.run.ensemble.keys() - cuts[host].keys())
+        has_coordinators = 2 * len(dropped_links[host].keys() & coordinators) < len(coordinators)
+        if dropped_links[host] and not (
+            has_coordinators
+            if coordinators
+            else quorum.is_quorum(table.run.ensemble.keys() - dropped_links[host].keys())
         ):
-            yield from (Absence("cut", host, fault, *span) for span in union(cuts[host].values()))
+            yield from (Absence("isolated", host, fault, *span) for span in union(dropped_links[host].values()))
 
 
 class Sign(NamedTuple):
@@ -98,8 +100,9 @@ class Sign(NamedTuple):
 SIGNS: dict[str, Sign] = {}
 
 
-def _sign(lack: str) -> Callable[[Callable[[Occurrence], bool]], Sign]:
-    return lambda test: SIGNS.setdefault(test.__name__.strip("_").replace("_", "-"), Sign(test, lack))
+def _sign(lack: str, key: str = "") -> Callable[[Callable[[Occurrence], bool]], Sign]:
+    """Registers a sign under its `key` in histories, which by default follows from the function's name."""
+    return lambda test: SIGNS.setdefault(key or test.__name__.strip("_").replace("_", "-"), Sign(test, lack))
 
 
 # ---- elections ----
@@ -186,7 +189,7 @@ def _leaders_in_a_row(at: Occurrence) -> bool:
 
 def _has_tail(at: Occurrence, leader: Absence) -> bool:
     """It was sent a write while it still led.  One that failed at once may never have entered its log."""
-    return leader.how == "cut" and any(
+    return leader.how == "isolated" and any(
         answer is None
         or answer.type == "info"
         or answer.time > leader.until
@@ -211,7 +214,7 @@ def _snapshot(at: Occurrence) -> bool:
 # ---- a primary and its deciders ----
 
 
-def _deciders_lost(at: Occurrence, fault: Fault) -> set[str]:
+def _coordinators_lost(at: Occurrence, fault: Fault) -> set[str]:
     """Those that a fault stops, or cuts off from the primary, for long enough to be missed."""
     primaries = {host for host in at.table.run.ensemble if at.role(host, fault.since) == "LEADING"}
     return {
@@ -219,24 +222,26 @@ def _deciders_lost(at: Occurrence, fault: Fault) -> set[str]:
         for fact, extent in fault.effects.items()
         if fact.kind in ("down", "paused") or (fact.kind == "drops" and fact.peer in primaries)
         if extent.recorded.length_ns >= at.table.run.detection_ns
-    }.intersection(at.table.run.deciders)
+    }.intersection(at.table.run.coordinators)
 
 
-@_sign("the primary never lacked most deciders for long enough to miss them")
-def _deciders_out(at: Occurrence) -> bool:
-    return any(2 * len(_deciders_lost(at, fault)) > len(at.table.run.deciders) for fault in at.faults)
+@_sign("the primary never lacked most deciders for long enough to miss them", key="deciders-out")
+def _coordinators_out(at: Occurrence) -> bool:
+    return any(2 * len(_coordinators_lost(at, fault)) > len(at.table.run.coordinators) for fault in at.faults)
 
 
-@_sign("no cut left the primary with a minority of the deciders")
-def _decider_with_primary(at: Occurrence) -> bool:
-    count = len(at.table.run.deciders)
-    return any(count / 2 < len(_deciders_lost(at, one.fault)) < count for one in at.deposed if one.how == "cut")
-
-
-@_sign("no replica took over while a decider was out")
-def _decider_lost(at: Occurrence) -> bool:
+@_sign("no cut left the primary with a minority of the deciders", key="decider-with-primary")
+def _coordinator_with_primary(at: Occurrence) -> bool:
+    count = len(at.table.run.coordinators)
     return any(
-        fault.since < win.time < fault.until and _deciders_lost(at, fault) for fault in at.faults for win in at.wins
+        count / 2 < len(_coordinators_lost(at, one.fault)) < count for one in at.deposed if one.how == "isolated"
+    )
+
+
+@_sign("no replica took over while a decider was out", key="decider-lost")
+def _coordinator_lost(at: Occurrence) -> bool:
+    return any(
+        fault.since < win.time < fault.until and _coordinators_lost(at, fault) for fault in at.faults for win in at.wins
     )
 
 
@@ -273,23 +278,24 @@ def _recovering(at: Occurrence) -> bool:
 
 
 @_sign("no cut lasted until TCP had backed off")
-def _long_cut(at: Occurrence) -> bool:
+def _long_partition(at: Occurrence) -> bool:
     return any(
-        one.how == "cut" and min(one.until, at.table.last_time) - one.since >= LONG_CUT_NS for one in at.absences
+        one.how == "isolated" and min(one.until, at.table.last_time) - one.since >= LONG_PARTITION_NS
+        for one in at.absences
     )
 
 
-@_sign("no fault was held for a whole bound")
-def _whole_bound(at: Occurrence) -> bool:
-    bound_ns = at.table.run.at_fast_bounds().convergence_ns
-    return any(min(fault.until, at.table.last_time) - fault.since >= bound_ns for fault in at.faults)
+@_sign("no fault was held for a whole bound", key="whole-bound")
+def _whole_deadline(at: Occurrence) -> bool:
+    deadline_ns = at.table.run.at_fast_deadlines().convergence_ns
+    return any(min(fault.until, at.table.last_time) - fault.since >= deadline_ns for fault in at.faults)
 
 
 # ---- names and members ----
 
 
 @_sign("no server moved, or looked up a wrong name")
-def _wrong_name(at: Occurrence) -> bool:
+def _dns_fault(at: Occurrence) -> bool:
     return any(fault.value.moved or any(fault.looked_up.values()) for fault in at.faults)
 
 

@@ -7,21 +7,22 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog, failovers, name_outages, tcp_backoff
-from onethrone.checker.damage import damage_of, describe_causes, fault_damage_of, worst_first
+from onethrone.checker import catalog, dns_outages, failovers, tcp_backoff
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.facts import services, starvation
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.interface import Promise
+from onethrone.checker.impact import describe_causes, fault_impact_of, impact_of, worst_first
+from onethrone.checker.interface import Guarantee
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
-from onethrone.checker.schema import UNSORTED_REPORTS, Bound, End, RunOp
+from onethrone.checker.schema import UNSORTED_REPORTS, End, RunOp
+from onethrone.checker.units import Seconds
 from onethrone.checker.vacuity import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.checker.wording import Phrases, PromiseSummary
+from onethrone.checker.wording import GuaranteeSummary, Phrases
 
-VALID = "Valid: "
+PASSED = "Valid: "
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
 MEASURED = ("durability", "unique-leader")
@@ -31,27 +32,27 @@ MEASURED = ("durability", "unique-leader")
 class LongestTimes(msgspec.Struct, frozen=True):
     """The times that every output gives, in seconds, for one run or for many.  None stands for not measured."""
 
-    leaderless_s: Bound | None = None
+    leaderless_s: Seconds | None = None
     """The longest outage: the longest time without a leader between the first leader and the start of our shutdown,
     whatever caused it."""
-    wait_s: Bound | None = None
+    wait_s: Seconds | None = None
     """The longest wait that counted against the bound of `convergence`.  It is no outage, so only programs get it."""
-    without_write_s: Bound | None = None
+    without_write_s: Seconds | None = None
     """The longest time, in the same span, in which clients tried to write and no write was acknowledged."""
-    boot_s: Bound | None = None
+    boot_s: Seconds | None = None
     """The time from the first start until the first leader."""
-    application_wait_s: Bound | None = None
+    application_wait_s: Seconds | None = None
     """The longest time in which the application's client could not write, through the proxy or the Sentinels."""
 
     @classmethod
     def of(cls, results: Collection[Result]) -> LongestTimes:
-        """Reads the times from the results of `convergence` or `takeover`, and of `durability`."""
-        judged = {result.name: result.stats for result in results if result.judged}
+        """Reads the times from the results of `convergence` or `failover`, and of `durability`."""
+        checked = {result.name: result.stats for result in results if result.checked}
         measured = {result.name: result.stats for result in results}
-        liveness = measured.get("convergence", measured.get("takeover", {}))
+        liveness = measured.get("convergence", measured.get("failover", {}))
         return cls(
             liveness.get("longest_leaderless_s"),
-            judged.get("convergence", {}).get("longest_without_leader_s"),
+            checked.get("convergence", {}).get("longest_without_leader_s"),
             measured.get("durability", {}).get("longest_without_write_s"),
             liveness.get("longest_boot_s"),
             measured.get("durability", {}).get("application_wait_s"),
@@ -81,7 +82,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a run cannot test.  Each kind of fault, each promise and each scenario comes with the reason."""
 
     faults: dict[str, str] = {}
-    promises: dict[str, str] = {}
+    guarantees: dict[str, str] = {}
     scenarios: dict[str, str] = {}
     """Those that a finished run did not reach."""
 
@@ -91,28 +92,28 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         if not run.faults_known:  # logs test nothing, and their verdict says so
             return cls()
         why = run.why if isinstance(run.why, dict) else {}
-        unreported = {r.name: r.reasons[0] for r in results if not r.judged and r.reasons and not r.stats}
-        promises = {
+        unreported = {r.name: r.reasons[0] for r in results if not r.checked and r.reasons and not r.stats}
+        guarantees = {
             name: str(why.get(name) or f"{run.system or 'the system'} does not claim it")
-            for name, promise in catalog.promises_of(run.election).items()
-            if name in run.unjudged or (promise.opt_in and name not in run.claimed)
+            for name, guarantee in catalog.guarantees_of(run.election).items()
+            if name in run.unchecked or (guarantee.opt_in and name not in run.enforced_opt_ins)
         }
-        promises |= {name: reason for name, reason in unreported.items() if name not in promises}
+        guarantees |= {name: reason for name, reason in unreported.items() if name not in guarantees}
         if run.replication:
-            omitted = [name for name, promise in catalog.promises().items() if promise.needs_election]
+            omitted = [name for name, guarantee in catalog.guarantees().items() if guarantee.needs_election]
             omitted += MEASURED if run.client_timeout_s and not run.workload else ()
-            promises = {name: reason for name, reason in promises.items() if name not in omitted}
-        return cls(run.impossible_faults | (end.impossible_faults if end else {}), promises)
+            guarantees = {name: reason for name, reason in guarantees.items() if name not in omitted}
+        return cls(run.impossible_faults | (end.impossible_faults if end else {}), guarantees)
 
     @property
-    def claimable(self) -> dict[str, str]:
-        """The `promises` that are worth a mention: a claim or a pattern of the user's could make them testable."""
-        internal = [name for name, promise in catalog.promises().items() if "internals" in promise.needs]
-        return {name: why for name, why in self.promises.items() if name not in internal}
+    def declarable(self) -> dict[str, str]:
+        """The `guarantees` that are worth a mention: a claim or a pattern of the user's could make them testable."""
+        internal = [name for name, guarantee in catalog.guarantees().items() if "internals" in guarantee.needs]
+        return {name: why for name, why in self.guarantees.items() if name not in internal}
 
     @property
     def _by_noun(self) -> dict[str, dict[str, str]]:
-        return {"fault": self.faults, "promise": self.claimable, "scenario": self.scenarios}
+        return {"fault": self.faults, "promise": self.declarable, "scenario": self.scenarios}
 
     @property
     def sentence(self) -> str:
@@ -121,7 +122,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
         'Not supported here: the fault delay; the promises votes and stored.'
         """
-        lists = "; ".join(filter(None, (_named("fault", self.faults), _named("promise", self.claimable))))
+        lists = "; ".join(filter(None, (_named("fault", self.faults), _named("promise", self.declarable))))
         return lists and f"Not supported here: {lists}."
 
     @property
@@ -138,14 +139,14 @@ def _named(noun: str, names: Collection[str]) -> str:
     return f"the {noun}{'s' if len(names) > 1 else ''} {join_with_and(list(names))}" if names else ""
 
 
-def stat_labels(promise: str) -> Mapping[str, str]:
-    """Returns the `Promise.stat_labels` of a promise; none for one that is not built in."""
-    return catalog.promises()[promise].stat_labels if promise in catalog.promises() else {}
+def stat_labels(guarantee: str) -> Mapping[str, str]:
+    """Returns the `Guarantee.stat_labels` of a promise; none for one that is not built in."""
+    return catalog.guarantees()[guarantee].stat_labels if guarantee in catalog.guarantees() else {}
 
 
-def label(promise: str, key: str) -> str:
+def label(guarantee: str, key: str) -> str:
     """Returns the label, without a unit, for a key of a promise's `Result.stats`."""
-    return stat_labels(promise).get(key, key.removesuffix("_s").replace("_", " "))
+    return stat_labels(guarantee).get(key, key.removesuffix("_s").replace("_", " "))
 
 
 class Summary(NamedTuple):
@@ -177,26 +178,26 @@ def summarize(
     """
     run, words = table.run, table.run.words
     summaries = _summaries(valid, results, words, limits)
-    unclaimed, outages = broken_unclaimed(results), known_limits(results.values())
+    unenforced, outages = unenforced_violations(results), known_limits(results.values())
     if valid is False:
-        head = _summarize_invalid(list(results.values()), words)
+        head = _summarize_failed(list(results.values()), words)
     elif valid == "unknown":
-        head = _one_part(_describe_unknown(reasons, results, words))
+        head = _one_part(_describe_inconclusive(reasons, results, words))
     else:
-        head = _summarize_valid(table, results, _describe_held(summaries))
+        head = _summarize_passed(table, results, _describe_held(summaries))
     if loops := services.describe_loops(table.end):
         head = _with_loops(head, valid, loops)
     if valid is not True and run.faults_known:
-        head = head._replace(text=f"{head.text} Under test: {run.subject}.")
+        head = head._replace(text=f"{head.text} Under test: {run.cluster_under_test}.")
     longest = LongestTimes.of(results.values()).sentence
-    remarks = [promise.remark(summary) for promise, summary in summaries]
+    remarks = [guarantee.remark(summary) for guarantee, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts += [_describe_own(results), _describe_idle(table), _describe_kept(kept_unsynced(table))]
     parts += [describe_untested(results.values()), untestable.sentence]
-    if unclaimed:
-        parts.append(f"Also, {_describe_unclaimed(unclaimed)}: {unclaimed[0].violations[0].message}.")
-    if names := name_outages.listed(results.values()):
-        head = _with_name_outages(head, valid, names)
+    if unenforced:
+        parts.append(f"Also, {_describe_unenforced(unenforced)}: {unenforced[0].violations[0].message}.")
+    if names := dns_outages.listed(results.values()):
+        head = _with_dns_outages(head, valid, names)
     if outages and valid is not True:
         head = append_sentences(head, f"Also, {describe_known_limits(results.values(), words)}.")
     details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
@@ -213,10 +214,10 @@ def describe_known_limits(results: Collection[Result], words: Vocabulary) -> str
     """Returns a clause on the longest outage that a known limit covers; or nothing."""
     if not (outages := known_limits(results)):
         return ""
-    worst, result = outages[0], next(result for result in results if result.name == outages[0].promise)
-    damage = catalog.violation_types()[worst.code].damage(Phrases([worst], result, words))
+    worst, result = outages[0], next(result for result in results if result.name == outages[0].guarantee)
+    impact = catalog.violation_types()[worst.code].impact(Phrases([worst], result, words))
     more = f" (and {plural(len(outages) - 1, 'more outage')})" if len(outages) > 1 else ""
-    return f"a known limit: {damage[0].lower()}{damage[1:]}{more}"
+    return f"a known limit: {impact[0].lower()}{impact[1:]}{more}"
 
 
 def describe_untested(results: Collection[Result]) -> str:
@@ -226,7 +227,7 @@ def describe_untested(results: Collection[Result]) -> str:
 
 
 def _describe_idle(table: Table) -> str:
-    idle = [fault.f for fault in table.faults if fault.started and fault.met_nothing]
+    idle = [fault.f for fault in table.faults if fault.started and fault.had_no_effect]
     return (
         f"{plural(len(idle), 'fault')} met nothing, and did not count: {', '.join(sorted(set(idle)))}." if idle else ""
     )
@@ -254,16 +255,16 @@ def _describe_kept(kept: Mapping[str, str]) -> str:
 def _with_loops(head: Summary, valid: Valid, loops: str) -> Summary:
     """Services in a restart loop qualify any verdict."""
     headline = f"{head.headline.removesuffix('.')}. Also, {loops}."
-    if valid is True and head.headline.startswith(VALID):
-        headline = f"Valid, but {loops}. Otherwise, {head.headline.removeprefix(VALID)}"
+    if valid is True and head.headline.startswith(PASSED):
+        headline = f"Valid, but {loops}. Otherwise, {head.headline.removeprefix(PASSED)}"
     elif valid is True:
         headline = headline.removesuffix(".")
     return Summary(head.text.replace(head.headline, headline, 1), headline, head.details)
 
 
-def _with_name_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
+def _with_dns_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
     """What wrong names have cost comes right after the headline."""
-    sentence = name_outages.describe(outages)
+    sentence = dns_outages.describe(outages)
     details = f"{sentence} {head.details}".strip() if valid is True else f"{head.details} {sentence}".strip()
     return Summary(f"{head.text} {sentence}", head.headline, details)
 
@@ -286,7 +287,7 @@ def _one_part(sentence: str) -> Summary:
     return Summary(sentence, sentence, "")
 
 
-def _describe_unknown(reasons: Sequence[Reason], results: Mapping[str, Result], words: Vocabulary) -> str:
+def _describe_inconclusive(reasons: Sequence[Reason], results: Mapping[str, Result], words: Vocabulary) -> str:
     if reasons[0] == FAULTS_UNKNOWN:
         return _describe_import(results["unique-leader"], words)
     more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
@@ -296,7 +297,7 @@ def _describe_unknown(reasons: Sequence[Reason], results: Mapping[str, Result], 
 def _describe_import(result: Result, words: Vocabulary) -> str:
     """The unknown verdict of a history without known faults.  `result` is that of `unique-leader`."""
     epochs = result.stats.get("epochs", 0)
-    if not (result.judged and epochs):
+    if not (result.checked and epochs):
         finding = f"no {words.leader} in the logs has a verifiable {words.epoch}, so nothing was judged"
     elif result.valid is True:
         finding = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
@@ -305,14 +306,14 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
     return f"Unknown: {finding}. Logs do not say which faults were active, so they never prove a cluster valid."
 
 
-def _summarize_valid(table: Table, results: Mapping[str, Result], held: Sequence[str]) -> Summary:
+def _summarize_passed(table: Table, results: Mapping[str, Result], held: Sequence[str]) -> Summary:
     """The headline has the subject, its failovers, and whatever qualifies the verdict."""
-    run, kinds = table.run, [fault.f for fault in effective_faults(table)]
-    unclaimed, count = broken_unclaimed(results), failovers.count(run, results)
+    run, fault_types = table.run, [fault.f for fault in effective_faults(table)]
+    unenforced, count = unenforced_violations(results), failovers.count(run, results)
     tested = f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
-    outcome = f"{run.subject} broke no {'claimed ' if unclaimed else ''}promise{tested}"
-    outcome += f"; {_describe_unclaimed(unclaimed)}" if unclaimed else ""
-    faults = f"{plural(len(kinds), 'verified fault')} of {plural(len(set(kinds)), 'kind')}"
+    outcome = f"{run.cluster_under_test} broke no {'claimed ' if unenforced else ''}promise{tested}"
+    outcome += f"; {_describe_unenforced(unenforced)}" if unenforced else ""
+    faults = f"{plural(len(fault_types), 'verified fault')} of {plural(len(set(fault_types)), 'type')}"
     headline = f"Valid: {outcome}"
     details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}."
     if outages := known_limits(results.values()):
@@ -321,8 +322,8 @@ def _summarize_valid(table: Table, results: Mapping[str, Result], held: Sequence
     return Summary(f"{headline}. {details}", headline, details)
 
 
-def _describe_unclaimed(unclaimed: Sequence[Result]) -> str:
-    return f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
+def _describe_unenforced(unenforced: Sequence[Result]) -> str:
+    return f"{join_with_and([result.name for result in unenforced])} broke (not claimed by the system)"
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:
@@ -343,17 +344,17 @@ def describe_snapshots(installed: int, low_thresholds: Mapping[str, int]) -> str
     return f"Thresholds were lowered: {values}. {count or 'No follower reported a snapshot.'}" if values else count
 
 
-def broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
+def unenforced_violations(results: Mapping[str, Result]) -> list[Result]:
     """The promises that were seen broken and are not judged."""
-    unclaimed = [result for result in results.values() if not result.judged and result.valid is False]
-    promises = catalog.promises()
-    return [r for r in unclaimed if r.name not in promises or promises[r.name].is_broken_unclaimed(r)]
+    unenforced = [result for result in results.values() if not result.checked and result.valid is False]
+    guarantees = catalog.guarantees()
+    return [r for r in unenforced if r.name not in guarantees or guarantees[r.name].warns_if_unenforced(r)]
 
 
-def _describe_held(summaries: Sequence[tuple[Promise, PromiseSummary]]) -> list[str]:
+def _describe_held(summaries: Sequence[tuple[Guarantee, GuaranteeSummary]]) -> list[str]:
     """Returns the clauses of the promises that held: the election's first promise, then liveness, then the others."""
     ordered = [*summaries[:1], *sorted(summaries[1:], key=lambda pair: pair[0].category != "liveness")]
-    clauses = (promise.held(summary) for promise, summary in ordered if summary.result.status == "valid")
+    clauses = (guarantee.held(summary) for guarantee, summary in ordered if summary.result.status == "passed")
     return [clause for clause in clauses if clause]
 
 
@@ -362,47 +363,47 @@ def describe_unharmed(
 ) -> str:
     """For an invalid run, returns sentences on the worst kinds of damage that it did not have; otherwise nothing."""
     summaries = _summaries(valid, results, words, limits) if valid is False else []
-    held = [(promise, summary) for promise, summary in summaries if summary.result.status == "valid"]
-    held.sort(key=lambda pair: min(catalog.damage_rank(pair[0].name, kind.code) for kind in pair[0].violation_types))
-    return " ".join(filter(None, (promise.unharmed(summary) for promise, summary in held)))
+    held = [(guarantee, summary) for guarantee, summary in summaries if summary.result.status == "passed"]
+    held.sort(key=lambda pair: min(catalog.impact_rank(pair[0].name, kind.code) for kind in pair[0].violation_types))
+    return " ".join(filter(None, (guarantee.unharmed(summary) for guarantee, summary in held)))
 
 
 def _summaries(
     valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[Violation]
-) -> list[tuple[Promise, PromiseSummary]]:
+) -> list[tuple[Guarantee, GuaranteeSummary]]:
     """Each built-in promise that has a result, with what it makes its sentences from."""
-    promises = catalog.promises()
+    guarantees = catalog.guarantees()
     return [
-        (promises[name], PromiseSummary(result, words, valid, results, limits))
+        (guarantees[name], GuaranteeSummary(result, words, valid, results, limits))
         for name, result in results.items()
-        if name in promises
+        if name in guarantees
     ]
 
 
 def _describe_own(results: Mapping[str, Result]) -> str:
     """A sentence on custom promises that held; or nothing."""
-    held = [name for name, result in results.items() if name not in catalog.promises() and result.status == "valid"]
+    held = [name for name, result in results.items() if name not in catalog.guarantees() and result.status == "passed"]
     return f"Your promise{'s' if len(held) > 1 else ''} {join_with_and(held)} held." if held else ""
 
 
-def describe_fault_damage(damage: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:
+def describe_fault_impact(impact: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:
     """Returns sentences on the damage that data faults did; or nothing."""
-    if not damage:
+    if not impact:
         return ""
-    sentences = " ".join(fault_damage_of(damage, results, words))
-    return f"Damage from {describe_causes(damage)}, not held against the system: {sentences}"
+    sentences = " ".join(fault_impact_of(impact, results, words))
+    return f"Damage from {describe_causes(impact)}, not held against the system: {sentences}"
 
 
-def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
+def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:
     """The damage, the names of the broken promises, and the worst violation.  The headline is the worst damage."""
-    damage, violations = [damage.text for damage in damage_of(results, words)], worst_first(results)
-    in_headline = 2 if len(" ".join(damage[:2]).split()) < HEADLINE_WORDS_MAX else 1
-    promises = ", ".join(dict.fromkeys(violation.promise for violation in violations))
+    impact, violations = [impact.text for impact in impact_of(results, words)], worst_first(results)
+    in_headline = 2 if len(" ".join(impact[:2]).split()) < HEADLINE_WORDS_MAX else 1
+    guarantees = ", ".join(dict.fromkeys(violation.guarantee for violation in violations))
     worst = f"{'The worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
     is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # by the damage of custom promises
-    broken = "" if is_named else f" Broken: {promises}."
-    text = f"Invalid: {' '.join(damage)}{broken} {worst}: {violations[0].message}."
-    return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")
+    violated = "" if is_named else f" Broken: {guarantees}."
+    text = f"Invalid: {' '.join(impact)}{violated} {worst}: {violations[0].message}."
+    return Summary(text, f"Invalid: {' '.join(impact[:in_headline])}", "")
 
 
 def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:

@@ -1,25 +1,25 @@
-"""Valid is earned: why a run tested too little, whatever its promises say (docs/judging.md, "The verdict")."""
+"""Valid is earned: why a run tested too little, whatever its promises say (docs/checking.md, "The verdict")."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
 from onethrone.checker import account, catalog
-from onethrone.checker.facts import clients, doubts, members, services
+from onethrone.checker.facts import clients, members, services, uncertainties
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.fact import IMPAIRING
 from onethrone.checker.facts.faults import Fault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
+from onethrone.checker.guarantees import no_crash
 from onethrone.checker.history.custom import is_custom
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
-from onethrone.checker.promises import no_crash
 from onethrone.checker.results import Reason, Result, seconds
 
-NOTHING_JUDGED = Reason("nothing-judged", "no promise is judged")
+NOTHING_CHECKED = Reason("nothing-checked", "no promise is judged")
 FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
-MEMBER_KINDS = ("add-member", "remove-member", "replace-member")
+MEMBERSHIP_FAULT_TYPES = ("add-member", "remove-member", "replace-member")
 """The faults that ask for a change.  One that is refused at once has no `reconfigure` to show that."""
 NO_CHANGE = Reason("no-change", "changes of membership were asked for, and none took effect")
 NO_FAULT = Reason("no-fault", "no fault was verified")
@@ -27,7 +27,7 @@ NO_FAULT = Reason("no-fault", "no fault was verified")
 
 def effective_faults(table: Table) -> list[Fault]:
     """Returns the faults that were verified, and met something."""
-    return [fault for fault in table.faults if fault.started and not fault.met_nothing]
+    return [fault for fault in table.faults if fault.started and not fault.had_no_effect]
 
 
 def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
@@ -38,17 +38,19 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
         yield Reason("cut-off", "the history was cut off: it has no end op; the promises were checked up to the cut")
     elif not table.end.complete:
         yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
-    yield from (doubt.reason for doubt in doubts.defects(table))
+    yield from (uncertainty.reason for uncertainty in uncertainties.defects(table))
     yield from members.reasons(table)
     yield from services.reasons(table)
     if table.run.faults_known:
         yield from (
             _of_servers(table) if table.run.lease is None else [*no_crash.store_reasons(table), *_of_candidates(table)]
         )
-        if not any(reason.code == TURNS_UNCLEAR for one in results.values() if one.judged for reason in one.unknown):
+        if not any(
+            reason.code == TURNS_UNCLEAR for one in results.values() if one.checked for reason in one.inconclusive
+        ):
             yield from _of_faults(table)  # else the run has stopped before its first fault, for that reason
-        if not any(result.judged and not catalog.promises()[name].presumed for name, result in results.items()):
-            yield NOTHING_JUDGED
+        if not any(result.checked and not catalog.guarantees()[name].presumed for name, result in results.items()):
+            yield NOTHING_CHECKED
     yield from _of_workload(table)
 
 
@@ -58,7 +60,7 @@ def _of_servers(table: Table) -> Iterator[Reason]:
         yield Reason("no-leader-ever", "no leader was ever established")
     if any(map(_was_always_starved, groups)):
         yield Reason("starved", "every host was starved of CPU time for as long as its server took part")
-    if table.run.must_recover and "convergence" in table.run.unjudged:
+    if table.run.must_recover and "convergence" in table.run.unchecked:
         for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
             if any(account.led(group).first_from(since) == FOREVER for group in groups):
                 yield Reason("no-recovery", "nobody led in full recovery, and no bound says how long that may take")
@@ -89,7 +91,7 @@ def _was_always_starved(table: Table) -> bool:
 
 def _of_faults(table: Table) -> Iterator[Reason]:
     effective, changes = effective_faults(table), members.changes(table)
-    was_asked = changes.invokes or any(fault.f in MEMBER_KINDS for fault in table.faults)
+    was_asked = changes.invokes or any(fault.f in MEMBERSHIP_FAULT_TYPES for fault in table.faults)
     may_have_changed = changes.decided or changes.membership.has_undecided or changes.contradictions
     if was_asked and not (may_have_changed or table.run.default_faults):
         yield NO_CHANGE
@@ -100,7 +102,7 @@ def _of_faults(table: Table) -> Iterator[Reason]:
             if is_verified
             else NO_FAULT
         )
-    elif effective and all(fault.value.cuts_clients for fault in effective) and table.run.lease is None:
+    elif effective and all(fault.value.isolates_clients for fault in effective) and table.run.lease is None:
         has_writers = clients.of_class(table, "write") or clients.of_class(table, "conditional")
         if not has_writers and not any(is_custom(op) and op.type == "ok" for op in table.record.clients):
             yield Reason("no-fault", "the faults only cut clients off, and no client ran, so they tested nothing")

@@ -1,4 +1,4 @@
-"""The verdict: all promises over one history (docs/judging.md, "The verdict").
+"""The verdict: all promises over one history (docs/checking.md, "The verdict").
 
 `check(path)` turns the history into a table of facts, judges each promise on it, and returns
  a `Verdict`.  As in Jepsen, it is `True` (valid), `False` (invalid) or
@@ -20,25 +20,25 @@ import msgspec
 from onethrone.checker import (
     catalog,
     custom,
+    dns_outages,
     failovers,
     fast_runs,
     group_results,
-    name_outages,
     scenarios,
     summary,
     vacuity,
 )
-from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.election_kinds import ElectionKind
-from onethrone.checker.facts import clients, members, names, services
-from onethrone.checker.facts.forgetting import damage as fault_damage
+from onethrone.checker.facts import clients, dns, members, services
+from onethrone.checker.facts.forgetting import impact as fault_impact
 from onethrone.checker.facts.loading import load, tabulate
 from onethrone.checker.facts.table import Table
 from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
-from onethrone.checker.interface import Promise
+from onethrone.checker.impact import Impact, impact_of, worst_first
+from onethrone.checker.interface import Guarantee
 from onethrone.checker.reported_errors import ReportedError, ReportedErrors
 from onethrone.checker.results import Reason, Result, Valid, Violation, not_reported, seconds
 from onethrone.checker.scenarios import Reach
@@ -53,7 +53,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     valid: Valid
     summary: str
     """The verdict in a few sentences."""
-    unknown: list[Reason]
+    inconclusive: list[Reason]
     """Why it is unknown, or would be if it were not invalid."""
     results: list[Result]
     """In the order of `checker.catalog`: safety first."""
@@ -77,8 +77,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     words: Vocabulary = msgspec.field(default=ZAB, name="vocabulary")
     """The system's own words, for sentences about this verdict."""
     limits: list[Violation] = []
-    """The overlaps that no lease could have prevented, by time.  Each has an `excuse`.  They break no promise."""
-    fault_damage: list[Violation] = []
+    """The overlaps that no lease could have prevented, by time.  Each has an `explained_by`.  They break no promise."""
+    fault_impact: list[Violation] = []
     """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
     untestable: Untestable = Untestable()
     """The faults, promises and scenarios that the run could not test."""
@@ -88,7 +88,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The factor by which the system's timeouts were divided."""
     fast_misses: list[Violation] = []
     """The waits that missed only the bound of the divided timeouts, longest first.  They break no promise."""
-    subject: str = ""
+    cluster_under_test: str = ""
     """What the verdict is about, in the user's own names."""
     failovers: int | None = None
     """The number of failovers that were judged against a bound.  None in the results of earlier versions."""
@@ -110,20 +110,20 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def reasons(self) -> list[str]:
-        """The messages of `unknown`."""
-        return [reason.message for reason in self.unknown]
+        """The messages of `inconclusive`."""
+        return [reason.message for reason in self.inconclusive]
 
     @property
     def lacks_only_faults(self) -> bool:
         """Whether the only reason for doubt is that no fault was verified."""
-        return [reason.code for reason in self.unknown] == ["no-fault"]
+        return [reason.code for reason in self.inconclusive] == ["no-fault"]
 
     @property
     def valid_among_many(self) -> Valid:
         """What it counts as in a campaign or a sweep, where another run may supply a failover or a change."""
         lacks = {vacuity.NO_CHANGE.code, *(() if self.failovers else failovers.CODES)}
-        is_only_lack = all(reason.code in lacks for reason in self.unknown)
-        return True if self.valid == "unknown" and self.unknown and is_only_lack else self.valid
+        is_only_lack = all(reason.code in lacks for reason in self.inconclusive)
+        return True if self.valid == "unknown" and self.inconclusive and is_only_lack else self.valid
 
     @property
     def account_s(self) -> dict[str, float]:
@@ -156,7 +156,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def violations(self) -> list[Violation]:
         """All violations of the judged promises, by time."""
         return sorted(
-            (v for r in self.results if r.judged and r.valid is False for v in r.violations), key=lambda v: v.time
+            (v for r in self.results if r.checked and r.valid is False for v in r.violations), key=lambda v: v.time
         )
 
     @property
@@ -165,15 +165,15 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return summary.known_limits(self.results)
 
     @property
-    def name_outages(self) -> list[Violation]:
+    def dns_outages(self) -> list[Violation]:
         """What wrong names have cost, worst first.  It breaks no promise."""
-        return name_outages.listed(self.results)
+        return dns_outages.listed(self.results)
 
     @property
-    def names_text(self) -> str:
-        """Sentences on the names that were wrong at the worst violation, and on `name_outages`; or nothing."""
-        causes = next((names.describe(violation.faults) for violation in self.worst_first), "")
-        return " ".join(filter(None, [causes and f"Meanwhile, {causes}.", name_outages.describe(self.name_outages)]))
+    def dns_text(self) -> str:
+        """Sentences on the names that were wrong at the worst violation, and on `dns_outages`; or nothing."""
+        causes = next((dns.describe(violation.faults) for violation in self.worst_first), "")
+        return " ".join(filter(None, [causes and f"Meanwhile, {causes}.", dns_outages.describe(self.dns_outages)]))
 
     @property
     def unconfirmed(self) -> list[Violation]:
@@ -190,9 +190,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """Sentences on known limits, names, untested promises, speedup and snapshots, for a page without `details`."""
         limit = summary.describe_known_limits(self.results, self.words)
         speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
-        names, untested = self.names_text, summary.describe_untested(self.results)
+        dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
-        return " ".join(filter(None, [limit and f"Also, {limit}.", names, untested, speed, snapshots]))
+        return " ".join(filter(None, [limit and f"Also, {limit}.", dns_text, untested, speed, snapshots]))
 
     @property
     def worst_first(self) -> list[Violation]:
@@ -200,14 +200,14 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return worst_first(self.results)
 
     @property
-    def damage(self) -> list[Damage]:
+    def impact(self) -> list[Impact]:
         """A short sentence for each type of violation, worst first; none unless the run is invalid."""
-        return damage_of(self.results, self.words)
+        return impact_of(self.results, self.words)
 
     @property
-    def fault_damage_text(self) -> str:
-        """`fault_damage` in a few sentences, as the summary has it; empty if there is none."""
-        return summary.describe_fault_damage(self.fault_damage, self.results, self.words)
+    def fault_impact_text(self) -> str:
+        """`fault_impact` in a few sentences, as the summary has it; empty if there is none."""
+        return summary.describe_fault_impact(self.fault_impact, self.results, self.words)
 
     @property
     def unharmed(self) -> str:
@@ -216,9 +216,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return summary.describe_unharmed(self.valid, results, self.words, self.limits)
 
     @property
-    def broken(self) -> list[str]:
+    def violated(self) -> list[str]:
         """The judged promises that were broken."""
-        return [result.name for result in self.results if result.judged and result.valid is False]
+        return [result.name for result in self.results if result.checked and result.valid is False]
 
     def group_name(self, group: str) -> str:
         """What a sentence calls a group, such as "stream orders"."""
@@ -230,13 +230,13 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
-            del plain["limits"], plain["fault_damage"]
-            for name in ("description", "known_limits", "unconfirmed", "name_outages"):
+            del plain["limits"], plain["fault_impact"]
+            for name in ("description", "known_limits", "unconfirmed", "dns_outages"):
                 if not plain[name]:
                     del plain[name]
-        damage = [damage._asdict() for damage in self.damage]
+        impact = [impact._asdict() for impact in self.impact]
         fields["longest"] = msgspec.to_builtins(self.longest)
-        return fields | ({"damage": damage} if damage else {}) | {"reasons": self.reasons, "results": by_name}
+        return fields | ({"impact": impact} if impact else {}) | {"reasons": self.reasons, "results": by_name}
 
     def to_json(self) -> str:
         """Returns the text of `results.json`."""
@@ -244,14 +244,16 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
 
 def check(
-    path: str | Path, on_progress: Callable[[float], None] | None = None, promises: custom.CustomPromises | None = None
+    path: str | Path,
+    on_progress: Callable[[float], None] | None = None,
+    guarantees: custom.CustomGuarantees | None = None,
 ) -> Verdict:
     """Checks a history against all promises.
 
     Args:
         path: A history file, or a run's folder.
         on_progress: Receives the share of the history that was read so far, from 0 to 1, many times a second.
-        promises: The custom promises.  One that the history names, and that is not among these, is unknown.
+        guarantees: The custom promises.  One that the history names, and that is not among these, is unknown.
 
     Returns:
         The verdict.  A broken promise is a result, not an exception.
@@ -262,8 +264,8 @@ def check(
     history = read(path)
     history.on_progress = on_progress
     try:
-        with contextlib.nullcontext() if promises else _gc_paused():  # custom promises may make any garbage
-            verdict = judge(load(history), history.path, History(history.path), promises)
+        with contextlib.nullcontext() if guarantees else _gc_paused():  # custom promises may make any garbage
+            verdict = check_table(load(history), history.path, History(history.path), guarantees)
     except InvalidValue as error:
         line = None if error.index is None else history.line_of(error.index)
         raise HistoryError(history.path, line, str(error)) from None
@@ -283,34 +285,36 @@ def _gc_paused() -> Iterator[None]:
             gc.enable()
 
 
-def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.CustomPromises | None = None) -> Verdict:
+def check_table(
+    table: Table, path: Path, ops: Iterable[Op] = (), guarantees: custom.CustomGuarantees | None = None
+) -> Verdict:
     """Returns the verdict on a run's table.
 
     Args:
         table: From `checker.facts.loading.load`.
         path: Where its history is, for the record.
         ops: That history, for the custom promises to read.
-        promises: The custom promises.
+        guarantees: The custom promises.
     """
     run = table.run
-    results, by_group = check_promises(table, catalog.promises_of(run.election).values())
+    results, by_group = check_guarantees(table, catalog.guarantees_of(run.election).values())
     reasons = list(vacuity.reasons(table, results))
-    results |= custom.judge(promises or {}, ops, table)
-    judged = [result for result in results.values() if result.decides]
+    results |= custom.check_guarantees(guarantees or {}, ops, table)
+    checked = [result for result in results.values() if result.decides]
     # A server that died is often the cause of the other reasons, so the summary begins with it, unless we killed it.
     reasons = sorted(
-        [*reasons, *_reasons_of(judged)],
-        key=lambda one: (one.code not in ("own-error", "disturbed"), one.promise != "no-crash"),
+        [*reasons, *_reasons_of(checked)],
+        key=lambda one: (one.code not in ("own-error", "disturbed"), one.guarantee != "no-crash"),
     )
-    valid = combine(result.valid for result in judged)
-    is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_JUDGED])  # else this advice misleads
+    valid = combine(result.valid for result in checked)
+    is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_CHECKED])  # else this advice misleads
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
         reasons.insert(0, failovers.why_none(run))
     reaches, untestable = scenarios.of(table), Untestable.of(run, results.values(), table.end)
     verdict = Verdict(
         valid="unknown" if valid is True and reasons else valid,
         summary="",
-        unknown=reasons,
+        inconclusive=reasons,
         results=list(results.values()),
         notes=[],
         run=_about_run(table, path),
@@ -318,12 +322,12 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
         groups=group_results.group_verdicts(by_group, _labels(table)),
         words=run.words,
         limits=[limit for result in results.values() for limit in result.limits],
-        fault_damage=fault_damage.listed(table, results.values()),
+        fault_impact=fault_impact.listed(table, results.values()),
         untestable=msgspec.structs.replace(untestable, scenarios=scenarios.unreached(reaches)),
         scenarios=reaches,
         speedup=run.speedup,
         fast_misses=_fast_misses(table, results),
-        subject=run.subject,
+        cluster_under_test=run.cluster_under_test,
         failovers=failovers.count(run, results),
         failover_cost=FailoverCost.of(table),
         kept_unsynced=summary.kept_unsynced(table),
@@ -335,26 +339,26 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
     return verdict
 
 
-def check_promises(
-    table: Table, promises: Iterable[Promise]
+def check_guarantees(
+    table: Table, guarantees: Iterable[Guarantee]
 ) -> tuple[dict[str, Result], dict[str | None, dict[str, Result]]]:
     """Returns the results of these promises by name: for the whole run, and for each group."""
-    promises = list(promises)
+    guarantees = list(guarantees)
     by_group: dict[str | None, dict[str, Result]] = {group: {} for group in [None, *table.groups]}
-    for promise in promises:
-        for own in table.groups.values() if promise.per_group else [table]:
-            by_group[own.group][promise.name] = _check(promise, own)
-    return group_results.merge_all([promise.name for promise in promises], by_group, _labels(table)), by_group
+    for guarantee in guarantees:
+        for own in table.groups.values() if guarantee.per_group else [table]:
+            by_group[own.group][guarantee.name] = _check(guarantee, own)
+    return group_results.merge_all([guarantee.name for guarantee in guarantees], by_group, _labels(table)), by_group
 
 
-def _check(promise: Promise, table: Table) -> Result:
+def _check(guarantee: Guarantee, table: Table) -> Result:
     run = table.run
-    means_nothing = promise.category == "liveness" and promise.name in run.unjudged and not run.standing_leader
-    if run.replication and promise.needs_election and promise.name in run.unjudged:
-        return not_reported(promise.name, "a primary and its replicas do not vote")
-    if means_nothing or (promise.needs_faults and not run.faults_known):
-        return Result(promise.name, True, judged=False)
-    return promise.check(table)
+    means_nothing = guarantee.category == "liveness" and guarantee.name in run.unchecked and not run.standing_leader
+    if run.replication and guarantee.needs_election and guarantee.name in run.unchecked:
+        return not_reported(guarantee.name, "a primary and its replicas do not vote")
+    if means_nothing or (guarantee.needs_faults and not run.faults_known):
+        return Result(guarantee.name, True, checked=False)
+    return guarantee.check(table)
 
 
 def _labels(table: Table) -> dict[str, str]:
@@ -365,18 +369,18 @@ def _fast_misses(table: Table, results: dict[str, Result]) -> list[Violation]:
     """Judges a fast run once more, by its fast bounds, if a wait may have missed them."""
     if not fast_runs.may_have_missed(results.values(), table.run):
         return []
-    liveness = [catalog.promises()[name] for name in results if catalog.is_liveness(name)]
-    by_fast_bounds, _ = check_promises(tabulate(table.record, table.run.at_fast_bounds()), liveness)
-    return fast_runs.misses(by_fast_bounds.values(), results.values())
+    liveness = [catalog.guarantees()[name] for name in results if catalog.is_liveness(name)]
+    by_fast_deadlines, _ = check_guarantees(tabulate(table.record, table.run.at_fast_deadlines()), liveness)
+    return fast_runs.misses(by_fast_deadlines.values(), results.values())
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:
     """Returns the reasons of the results that are not valid, each labeled with its promise."""
     return [
-        msgspec.structs.replace(reason, message=f"{result.name}: {reason.message}", promise=result.name)
+        msgspec.structs.replace(reason, message=f"{result.name}: {reason.message}", guarantee=result.name)
         for result in results
         if result.valid is not True
-        for reason in result.unknown
+        for reason in result.inconclusive
     ]
 
 
@@ -414,12 +418,12 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
             errors.add(op)
     for violation in verdict.violations:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
-    head = summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits)
+    head = summary.summarize(verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.limits)
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         summary.extend_headline(head, verdict.cost_text),
         fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
-        verdict.fault_damage_text,
+        verdict.fault_impact_text,
         errors.summary(),
         summary.describe_changes(verdict.counts.get("changes", {})),
         services.describe(table.end),

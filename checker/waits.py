@@ -1,4 +1,4 @@
-"""The one rule of all promises about time (docs/judging.md, "Waits").
+"""The one rule of all promises about time (docs/checking.md, "Waits").
 
 The model.  Such a promise says when some hosts have a `Duty`, and what meets it.  It says so twice: with every doubt
 settled for the system (*mild*), and against it (*harsh*).  A `Wait` is a part of a duty in which it is not met.
@@ -9,8 +9,8 @@ The rules:
 
 1.  The bound grows by what small faults and wrong names can add.
 2.  The mild clock stops while one of the hosts may be starved, or a step of the nemesis is about to fail.  It starts
-    again after a possible stall, and after each `Doubt`.  If it still exceeds the bound, the delay that the servers'
-    waits for a CPU can explain is subtracted (`checker.facts.cpu_waits`).
+    again after a possible stall, and after each `Uncertainty`.  If it still exceeds the bound, the delay that the
+    servers' waits for a CPU can explain is subtracted (`checker.facts.cpu_waits`).
 3.  The harsh clock stops while a whole host was suspended, and while the nemesis awaits a clear answer.  It starts
     again after a suspension that was a stall.  These excuses count only if they add up to at most one bound, in a wait
     of at most three.  Otherwise a few stalls could explain an outage of any length.  A lack of CPU time does not stop
@@ -25,8 +25,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from onethrone.checker.facts import cpu_waits, names, sizes, starvation
-from onethrone.checker.facts.fact import Doubt
+from onethrone.checker.facts import cpu_waits, dns, sizes, starvation
+from onethrone.checker.facts.fact import Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import join_with_and
@@ -39,11 +39,11 @@ class Duty(NamedTuple):
     hosts: frozenset[str]
     since: int
     until: int
-    bound_ns: int
+    deadline_ns: int
     met: Intervals = NEVER
     paused: Intervals = NEVER
     """When the clock stops, without starting again."""
-    doubts: Sequence[Doubt] = ()
+    uncertainties: Sequence[Uncertainty] = ()
     """Those that only this promise has, such as a witness against the reports."""
     askers: frozenset[str] = frozenset()
     """The hosts whose wrong names add to the bound, if not all do."""
@@ -59,7 +59,7 @@ class Wait(NamedTuple):
     until: int
     counted: Intervals
     """When the clock ran."""
-    bound_ns: int
+    deadline_ns: int
     """The duty's, and what faults add to it."""
     harsh_until: int = 0
     """For an overdue mild wait, when the same outage ends in the harsh reading."""
@@ -67,27 +67,31 @@ class Wait(NamedTuple):
     @property
     def is_overdue(self) -> bool:
         """Whether the clock exceeded the bound."""
-        return self.counted.length_ns > self.bound_ns
+        return self.counted.length_ns > self.deadline_ns
 
     @property
     def overdue_at(self) -> int:
         """When the bound ran out; `FOREVER` if it did not."""
-        return self.counted.after(self.bound_ns)
+        return self.counted.after(self.deadline_ns)
 
     @property
     def numbers(self) -> dict[str, float]:
         """The `Violation.numbers` of every wait, in seconds."""
-        lengths = {"duration_s": self.until - self.since, "waited_s": self.counted.length_ns, "bound_s": self.bound_ns}
+        lengths = {
+            "duration_s": self.until - self.since,
+            "waited_s": self.counted.length_ns,
+            "deadline_s": self.deadline_ns,
+        }
         return {name: seconds(ns) for name, ns in lengths.items()}
 
     def part(self, since: int, until: int) -> Wait:
         """Returns a part of it, as a wait of its own."""
-        return Wait(self.duty, since, until, self.counted.within(since, until), self.bound_ns)
+        return Wait(self.duty, since, until, self.counted.within(since, until), self.deadline_ns)
 
-    def describe_bound(self) -> str:
+    def describe_deadline(self) -> str:
         """Describes the bound and the excused time, for a message."""
-        excused_ns = self.until - self.since - self.counted.length_ns
-        return f"bound {seconds(self.bound_ns)} s" + (f"; {seconds(excused_ns)} s excused" if excused_ns else "")
+        allowance_ns = self.until - self.since - self.counted.length_ns
+        return f"bound {seconds(self.deadline_ns)} s" + (f"; {seconds(allowance_ns)} s excused" if allowance_ns else "")
 
 
 class Measurement(NamedTuple):
@@ -112,12 +116,12 @@ class Measurement(NamedTuple):
         """Returns a reason for each unclear wait.  `predicate` follows the hosts: "had no common leader"."""
         return [
             Reason(
-                doubt.code,
+                uncertainty.code,
                 f"{', '.join(sorted(wait.duty.hosts))} {predicate} for {seconds(wait.counted.length_ns)} s starting at "
-                f"{seconds(wait.since)} s (bound {seconds(wait.bound_ns)} s), but {doubt.message}",
-                doubt.servers or tuple(sorted(wait.duty.hosts)),
+                f"{seconds(wait.since)} s (bound {seconds(wait.deadline_ns)} s), but {uncertainty.message}",
+                uncertainty.servers or tuple(sorted(wait.duty.hosts)),
             )
-            for wait, doubt in self.unclear
+            for wait, uncertainty in self.unclear
         ]
 
 
@@ -130,10 +134,10 @@ def measure(table: Table, mild: Sequence[Duty], harsh: Iterable[Duty]) -> Measur
             ends = (other.until for other in overruns if other.since <= wait.since)
             waits[position] = wait._replace(harsh_until=max(ends, default=0))
     reported = [wait for wait in waits if wait.is_overdue]
-    doubts, unclear = [doubt for duty in mild for doubt in duty.doubts], []
+    uncertainties, unclear = [uncertainty for duty in mild for uncertainty in duty.uncertainties], []
     for wait in overruns:
         if not any(_is_same_outage(wait, other) for other in reported):
-            unclear.append((wait, _name_doubt(table, wait, [*wait.duty.doubts, *doubts])))
+            unclear.append((wait, _uncertainty_reason(table, wait, [*wait.duty.uncertainties, *uncertainties])))
             reported.append(wait)
     return Measurement(waits, unclear)
 
@@ -144,14 +148,16 @@ def mild_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator[Wait
     A run that is still going on asks many times a second.  It passes `now_ns`, to skip the costly CPU delay of waits
     that are not overdue yet.
     """
-    doubts = Intervals((doubt.since, doubt.until) for doubt in duty.doubts)
+    uncertainties = Intervals((uncertainty.since, uncertainty.until) for uncertainty in duty.uncertainties)
     for whole in _waits(table, duty):
         starved = starvation.near(table, duty.hosts, whole.since, whole.until)
         lost = starvation.may_have_lost(starved, whole.since, whole.until)
         wait = whole._replace(counted=whole.counted - lost - table.when("failing").may)
         stalls = _stalls(table, starved)
-        restarts = doubts | Intervals((stall.earliest, stall.latest) for stall in stalls if not stall.stood_still)
-        for span in Intervals(_in_doubt(table, duty.hosts).gaps(whole.since, whole.until)) - restarts:
+        restarts = uncertainties | Intervals(
+            (stall.earliest, stall.latest) for stall in stalls if not stall.stood_still
+        )
+        for span in Intervals(_uncertain(table, duty.hosts).gaps(whole.since, whole.until)) - restarts:
             for part in _split_by_standstills(wait.part(*span), [stall for stall in stalls if stall.stood_still]):
                 yield _without_cpu_delay(table, part) if part.overdue_at < now_ns else part
 
@@ -162,7 +168,7 @@ def _cpu_delay(table: Table, wait: Wait) -> cpu_waits.CpuDelay:
 
 def _without_cpu_delay(table: Table, wait: Wait) -> Wait:
     """Starts the clock later, by the delay that waiting for a CPU can explain."""
-    explained_ns = _cpu_delay(table, wait).explained_ns(wait.bound_ns)
+    explained_ns = _cpu_delay(table, wait).explained_ns(wait.deadline_ns)
     return wait._replace(counted=wait.counted.within(wait.counted.after(explained_ns), wait.until))
 
 
@@ -171,8 +177,12 @@ def _stalls(table: Table, starved: list[starvation.Period]) -> list[starvation.P
 
 
 @derived
-def _in_doubt(table: Table, hosts: frozenset[str]) -> Intervals:
-    return Intervals((doubt.since, doubt.until) for doubt in table.doubts if doubt.concerns(["wait"], hosts))
+def _uncertain(table: Table, hosts: frozenset[str]) -> Intervals:
+    return Intervals(
+        (uncertainty.since, uncertainty.until)
+        for uncertainty in table.uncertainties
+        if uncertainty.concerns(["wait"], hosts)
+    )
 
 
 def _split_by_standstills(wait: Wait, stalls: list[starvation.Period]) -> Iterator[Wait]:
@@ -187,7 +197,7 @@ def _split_by_standstills(wait: Wait, stalls: list[starvation.Period]) -> Iterat
 
 def _harsh_overruns(table: Table, duty: Duty) -> Iterator[Wait]:
     """Yields the waits of a duty that exceed the bound by rule 3.  A standstill may lie at either end of its period."""
-    for wait in _waits(table, duty, longer_than_ns=duty.bound_ns):
+    for wait in _waits(table, duty, longer_than_ns=duty.deadline_ns):
         standstills = [one for one in starvation.near(table, duty.hosts, wait.since, wait.until) if one.stood_still]
         suspended = Intervals((one.since, one.delay_ends) for one in standstills)
         counted = wait.counted - suspended - table.when("unanswered", "failing").sure
@@ -196,50 +206,54 @@ def _harsh_overruns(table: Table, duty: Duty) -> Iterator[Wait]:
         late = Intervals((one.until - one.delay_ns, one.until) for one in stalls)
         parts = [*early.gaps(wait.since, wait.until), *late.gaps(wait.since, wait.until)]
         longest_ns = max((counted.within(*part).length_ns for part in parts), default=0)
-        excused_ns = wait.counted.length_ns - counted.length_ns
-        if max(longest_ns, excused_ns) > wait.bound_ns or wait.counted.length_ns > 3 * wait.bound_ns:
+        allowance_ns = wait.counted.length_ns - counted.length_ns
+        if max(longest_ns, allowance_ns) > wait.deadline_ns or wait.counted.length_ns > 3 * wait.deadline_ns:
             yield wait
 
 
 def _waits(table: Table, duty: Duty, longer_than_ns: int = 0) -> Iterator[Wait]:
     """Yields the waits before any excuse, with the bound of rule 1."""
-    for since, until in duty.met.gaps(duty.since, min(duty.until, table.judged_until)):
+    for since, until in duty.met.gaps(duty.since, min(duty.until, table.checked_until)):
         if until - since > longer_than_ns:
-            added_ns = sizes.allowed_ns(table, duty.bound_ns, since, until)
-            added_ns += names.allowances(table, duty.askers or duty.hosts).within(since, until).length_ns
-            yield Wait(duty, since, until, Intervals(duty.paused.gaps(since, until)), duty.bound_ns + added_ns)
+            added_ns = sizes.allowed_ns(table, duty.deadline_ns, since, until)
+            added_ns += dns.allowances(table, duty.askers or duty.hosts).within(since, until).length_ns
+            yield Wait(duty, since, until, Intervals(duty.paused.gaps(since, until)), duty.deadline_ns + added_ns)
 
 
 def _is_same_outage(one: Wait, other: Wait) -> bool:
     shared_ns = min(one.until, other.until) - max(one.since, other.since)
-    return 2 * shared_ns > one.duty.bound_ns and not one.duty.hosts.isdisjoint(other.duty.hosts)
+    return 2 * shared_ns > one.duty.deadline_ns and not one.duty.hosts.isdisjoint(other.duty.hosts)
 
 
-def _name_doubt(table: Table, wait: Wait, own: Sequence[Doubt]) -> Reason:
+def _uncertainty_reason(table: Table, wait: Wait, own: Sequence[Uncertainty]) -> Reason:
     """Returns the likeliest reason why the mild reading of a wait is so much shorter."""
     span, hosts = (wait.since, wait.until), wait.duty.hosts
-    edge_ns = min(wait.counted.length_ns - wait.bound_ns, wait.bound_ns) // 2  # a doubt out there explains little
+    edge_ns = min(wait.counted.length_ns - wait.deadline_ns, wait.deadline_ns) // 2  # a doubt out there explains little
     near = [
-        one for one in (*table.doubts, *own) if one.since < wait.until - edge_ns and wait.since + edge_ns < one.until
+        one
+        for one in (*table.uncertainties, *own)
+        if one.since < wait.until - edge_ns and wait.since + edge_ns < one.until
     ]
-    doubts = [doubt.reason for doubt in near if doubt.concerns(["wait"], hosts)]
+    uncertainties = [uncertainty.reason for uncertainty in near if uncertainty.concerns(["wait"], hosts)]
     if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
         message = f"{', '.join(crashed)} had stopped, and no verified fault explains that"
-        doubts.insert(0, Reason("crashed", message, tuple(crashed)))
+        uncertainties.insert(0, Reason("crashed", message, tuple(crashed)))
     if unverified := ", ".join(_unverified(table, *span)):
-        doubts.append(Reason("in-doubt", f"a fault may have been active that was never verified ({unverified})"))
+        uncertainties.append(
+            Reason("uncertain", f"a fault may have been active that was never verified ({unverified})")
+        )
     if busy_machine := _lack_of_cpu(table, wait):
-        doubts.append(busy_machine)
+        uncertainties.append(busy_machine)
     if table.when("changing", "joining").may.overlapping(*span):
-        doubts.append(Reason("in-doubt", "a change of members was undecided then"))
+        uncertainties.append(Reason("uncertain", "a change of members was undecided then"))
     if looping := [fact.host for fact, away in table.rows("absent") if len(away.may.overlapping(*span)) > 1]:
-        doubts.append(Reason("crashed", f"{', '.join(looping)} kept exiting then", tuple(looping)))
+        uncertainties.append(Reason("crashed", f"{', '.join(looping)} kept exiting then", tuple(looping)))
     if table.run.known_limits is None and table.when("degraded", "clock", "disk").may.overlapping(*span):
-        doubts.append(Reason("in-doubt", "this history is too old to say whether its faults were large enough"))
+        uncertainties.append(Reason("uncertain", "this history is too old to say whether its faults were large enough"))
     pending_ns = table.when("unanswered", "failing").may.within(*span).length_ns
-    if not doubts and all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= wait.until):
-        doubts.append(Reason("in-doubt", "the hosts were slow to verify a fault"))
-    return doubts[0] if doubts else Reason("clock-error", "the hosts' clocks are too uncertain to tell")
+    if not uncertainties and all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= wait.until):
+        uncertainties.append(Reason("uncertain", "the hosts were slow to verify a fault"))
+    return uncertainties[0] if uncertainties else Reason("clock-error", "the hosts' clocks are too uncertain to tell")
 
 
 def _lack_of_cpu(table: Table, wait: Wait) -> Reason | None:
@@ -247,7 +261,7 @@ def _lack_of_cpu(table: Table, wait: Wait) -> Reason | None:
     advice = "run it again on a less busy machine, or with fewer servers or longer timeouts"
     delay = _cpu_delay(table, wait)
     # If it explains less than half of the excess, another uncertainty is the better explanation.
-    if delay.lost_ns and 2 * delay.explained_ns(wait.bound_ns) >= wait.counted.length_ns - wait.bound_ns:
+    if delay.lost_ns and 2 * delay.explained_ns(wait.deadline_ns) >= wait.counted.length_ns - wait.deadline_ns:
         problem = f"{join_with_and(delay.hosts)} waited for a CPU for up to {seconds(delay.lost_ns)} s of that time"
         return Reason("starved", f"{problem}; {advice}", tuple(delay.hosts))
     if starved := [host for host in table.hosts("starved", wait.since, wait.until) if host in wait.duty.hosts]:

@@ -22,8 +22,8 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 A group without a healthy majority needs no leader, so it is stable.  If it only has poor links, it first gets
 `SLOW_ELECTION` to elect one all the same.  Beside something gray, any leader will do.
 A group is not stable while the state of a healthy voter is `assumed`: one that hangs has answered nothing.
-Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
-of the other two.  The allowance for wrong names (`checker.facts.names`) comes on top of all these times.
+Otherwise the wait ends as `DEADLINE_PASSED`.  It always ends: at the latest after the bound for booting and four times
+the longer of the other two.  The allowance for wrong names (`checker.facts.dns`) comes on top of all these times.
 
 In a fast run the bounds are those of the user's own settings (`checker.fast_runs`).  The cluster `is_late` from when a
 clock passes its fast bound until that clock stops or runs out.  No fault starts or stops meanwhile.
@@ -41,27 +41,27 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from onethrone.checker import application
-from onethrone.checker.facts import names
+from onethrone.checker.facts import dns
 from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.live import LiveTable
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.guarantees import availability, convergence, stepping_down
+from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
-from onethrone.checker.promises import availability, convergence, stepping_down
-from onethrone.checker.promises.convergence import RECOVERY_PHASES
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, Wait, mild_waits
 
 CONVERGED: Final = "converged"
-BOUND: Final = "bound"
+DEADLINE_PASSED: Final = "bound"
 
-PAST_BOUND: Final = 4 / 3
+PAST_DEADLINE: Final = 4 / 3
 """How long a clock runs, as a multiple of its bound.  The rest is for clock errors and late reports."""
 STABLE: Final = 1 / 3
 DETECTED: Final = 1.2
 """The times of rules 1 and 2, as multiples of `detect_s`."""
-UNCLAIMED: Final = 2
+UNENFORCED_WAIT: Final = 2
 """A brief wait for a leader that the system does not promise, as a multiple of `detect_s`."""
 SLOW_ELECTION: Final = 4
 """The same for a leader that nobody can promise, since the links are slow or lossy."""
@@ -75,12 +75,14 @@ LAST: Final = FOREVER - 1
 
 def longest_clock_ns(run: RunOp) -> int:
     """How long the clock of `convergence` or of a claimed `stepping-down` may run, whichever is longer."""
-    return round(PAST_BOUND * max(run.convergence_ns, 0 if "stepping-down" in run.unjudged else run.stepping_down_ns))
+    return round(
+        PAST_DEADLINE * max(run.convergence_ns, 0 if "stepping-down" in run.unchecked else run.stepping_down_ns)
+    )
 
 
 def longest_wait_ns(run: RunOp) -> float:
     """How long a wait may last, whatever excuses there are."""
-    return PAST_BOUND * run.boot_deadline_ns + 3 * longest_clock_ns(run)
+    return PAST_DEADLINE * run.boot_deadline_ns + 3 * longest_clock_ns(run)
 
 
 class Watch(ABC):
@@ -102,7 +104,7 @@ class Watch(ABC):
         self._live.extend(ops)
 
     def outcome(self, now_ns: int) -> str:
-        """Returns `CONVERGED` or `BOUND` if a wait is over at this time of the run; otherwise "".
+        """Returns `CONVERGED` or `DEADLINE_PASSED` if a wait is over at this time of the run; otherwise "".
 
         A wait begins with the first call after the last one's end.
         """
@@ -110,9 +112,9 @@ class Watch(ABC):
             return ""
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
         if self._live.is_malformed:
-            outcome = BOUND if now_ns - self._live.step_at > longest_clock_ns(run) else ""
+            outcome = DEADLINE_PASSED if now_ns - self._live.step_at > longest_clock_ns(run) else ""
         elif self._has_waited_too_long(run, max(waiting_ns, self._live.step_at), now_ns):
-            outcome = BOUND
+            outcome = DEADLINE_PASSED
         else:
             outcome = self._answer(run, now_ns)
         self._waiting_ns = None if outcome else waiting_ns
@@ -123,23 +125,23 @@ class Watch(ABC):
     def is_late(self, now_ns: int) -> bool:
         """Whether a fast run has missed a fast bound, and the faults have to stay as they are until the user's own."""
         live, run = self._live, self._live.run
-        if run is None or run.fast_bounds is None or live.is_malformed:
+        if run is None or run.fast_deadlines is None or live.is_malformed:
             return False
         if self._has_waited_too_long(run, live.step_at, now_ns):
             return False
         return any(
-            has_missed(group, duty._replace(bound_ns=fast_ns), now_ns) and clock_runs(group, duty, now_ns)
+            has_missed(group, duty._replace(deadline_ns=fast_ns), now_ns) and clock_runs(group, duty, now_ns)
             for group, duty, fast_ns in self._open_duties(run, now_ns)
         )
 
     def _has_waited_too_long(self, run: RunOp, since_ns: int, now_ns: int) -> bool:
         if (over_ns := now_ns - since_ns - self._longest_wait_ns(run)) <= 0:
             return False
-        return over_ns > names.allowances(self._live.table, frozenset(run.ensemble)).within(since_ns, now_ns).length_ns
+        return over_ns > dns.allowances(self._live.table, frozenset(run.ensemble)).within(since_ns, now_ns).length_ns
 
     @abstractmethod
-    def describe_bound(self) -> str:
-        """Returns what is still wrong, for a wait that has just ended as `BOUND`."""
+    def describe_deadline(self) -> str:
+        """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
 
     @abstractmethod
     def _answer(self, run: RunOp, now_ns: int) -> str:
@@ -168,15 +170,15 @@ class ConvergenceWatch(Watch):
         self._lag_ns = round(lag_s * 1e9)
         self._stayed_leaderless = False
         """Whether a wait for a leader has run to the bound."""
-        self._stayed_stranded = False
+        self._missed_reconnect_deadline = False
         """Whether a wait for the application's client has."""
 
-    def describe_bound(self) -> str:
+    def describe_deadline(self) -> str:
         """The verdict has the details."""
         return "the cluster has not converged in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        more_ns = PAST_BOUND * application.bound_ns(run) if self._live.application_write else 0
+        more_ns = PAST_DEADLINE * application.deadline_ns(run) if self._live.application_write else 0
         return longest_wait_ns(run) + more_ns
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
@@ -184,14 +186,16 @@ class ConvergenceWatch(Watch):
         is_trying = now_ns - max(live.tried_at.values(), default=-FOREVER) <= 2 * run.client_timeout_ns
         duties = [(group, *pair) for group in live.table.groups.values() for pair in _duties(group)]
         if is_trying and live.written_at > -FOREVER and (duty := self._duty_to_write()):
-            duties.append((live.table.written, duty, availability.bound_ns(run.at_fast_bounds())))
+            duties.append((live.table.written, duty, availability.deadline_ns(run.at_fast_deadlines())))
         return duties
 
     def _is_too_early(self, run: RunOp, now_ns: int) -> bool:
         """Whether the wait goes on whatever the table says, so that none has to be made."""
         live = self._live
-        may_give_up = now_ns - live.step_at >= min(UNCLAIMED * self._detect_ns, run.at_fast_bounds().convergence_ns)
-        if "convergence" not in run.unjudged:
+        may_give_up = now_ns - live.step_at >= min(
+            UNENFORCED_WAIT * self._detect_ns, run.at_fast_deadlines().convergence_ns
+        )
+        if "convergence" not in run.unchecked:
             may_give_up = now_ns - live.step_at >= run.convergence_ns
         return now_ns - live.step_at < self._lag_ns or not (may_give_up or self._is_calm(now_ns))
 
@@ -207,27 +211,31 @@ class ConvergenceWatch(Watch):
             return ""
         live, table = self._live, self._live.table
         groups, (unanswered, is_changing) = list(table.groups.values()), _unfinished(table)
-        if unanswered or (is_changing and now_ns - live.step_at < PAST_BOUND * run.convergence_ns):
+        if unanswered or (is_changing and now_ns - live.step_at < PAST_DEADLINE * run.convergence_ns):
             return ""
         duties = [(group, duty) for group in groups for duty, _ in _duties(group)]
         if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
             duties.append((table.written, duty))
-        boots = [boot.after(round(PAST_BOUND * run.boot_deadline_ns)) for group in groups for boot in _boots(group)]
+        boots = [boot.after(round(PAST_DEADLINE * run.boot_deadline_ns)) for group in groups for boot in _boots(group)]
         is_joining = now_ns < max([_replicas_settle_at(table), *boots])
         if is_joining or any(clock_runs(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
-            is_stranded = not duties and self._awaits_application(run, now_ns)
-            return "" if is_stranded else BOUND if duties or boots or is_changing else CONVERGED
-        is_claimed = "convergence" not in run.unjudged
+            awaits_reconnect = not duties and self._awaits_application(run, now_ns)
+            return "" if awaits_reconnect else DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
+        is_enforced = "convergence" not in run.unchecked
         quiet_ns = now_ns - max([live.step_at, *map(_booted_at, groups)])
-        bounds = run if is_claimed else run.at_fast_bounds()
-        bound_ns = max(convergence.bound_ns(bounds, certain_majority(group).at(LAST)) for group in groups or [table])
-        if quiet_ns >= round(PAST_BOUND * bound_ns):
+        deadlines = run if is_enforced else run.at_fast_deadlines()
+        deadline_ns = max(
+            convergence.deadline_ns(deadlines, certain_majority(group).at(LAST)) for group in groups or [table]
+        )
+        if quiet_ns >= round(PAST_DEADLINE * deadline_ns):
             self._stayed_leaderless = True
-            return BOUND
-        may_rest = not is_claimed and quiet_ns >= UNCLAIMED * self._detect_ns and self._may_rest_leaderless(table)
-        return BOUND if may_rest else ""
+            return DEADLINE_PASSED
+        may_rest = (
+            not is_enforced and quiet_ns >= UNENFORCED_WAIT * self._detect_ns and self._may_rest_leaderless(table)
+        )
+        return DEADLINE_PASSED if may_rest else ""
 
     def _has_stayed_stable(self, groups: list[Table], now_ns: int) -> bool:
         live = self._live
@@ -241,12 +249,19 @@ class ConvergenceWatch(Watch):
     def _awaits_application(self, run: RunOp, now_ns: int) -> bool:
         """Rule 6."""
         last, table = self._live.application_write, self._live.table.written
-        if last is None or last.time >= self._changed_at() or self._stayed_stranded or "availability" in run.unjudged:
+        if (
+            last is None
+            or last.time >= self._changed_at()
+            or self._missed_reconnect_deadline
+            or "availability" in run.unchecked
+        ):
             return False
         for duty in application.certain_duties(table, str(last.via)):
             if duty.until == FOREVER:
-                self._stayed_stranded = not clock_runs(table, duty._replace(since=max(duty.since, last.time)), now_ns)
-                return not self._stayed_stranded
+                self._missed_reconnect_deadline = not clock_runs(
+                    table, duty._replace(since=max(duty.since, last.time)), now_ns
+                )
+                return not self._missed_reconnect_deadline
         return False
 
     def _changed_at(self) -> int:
@@ -299,23 +314,25 @@ def has_missed(table: Table, duty: Duty, now_ns: int) -> bool:
 
 def clock_runs(table: Table, duty: Duty, now_ns: int) -> bool:
     """Whether the hosts still have time for a duty that is not met now."""
-    return not has_missed(table, duty._replace(bound_ns=round(PAST_BOUND * duty.bound_ns)), now_ns)
+    return not has_missed(table, duty._replace(deadline_ns=round(PAST_DEADLINE * duty.deadline_ns)), now_ns)
 
 
 @derived
 def _duties(table: Table) -> list[tuple[Duty, int]]:
     """The claimed duties that are not met now, each with its fast bound.  No witness prolongs one."""
-    run, fast, duties = table.run, table.run.at_fast_bounds(), []
-    if "convergence" not in run.unjudged:
+    run, fast, duties = table.run, table.run.at_fast_deadlines(), []
+    if "convergence" not in run.unchecked:
         duties += [(duty, fast.convergence_ns) for duty in convergence.mild_duties(table)]
-    if "stepping-down" not in run.unjudged:
+    if "stepping-down" not in run.unchecked:
         duties += [(duty, fast.stepping_down_ns) for duty in stepping_down.mild_duties(table)]
-    return [(duty._replace(doubts=()), ns) for duty, ns in duties if duty.until == FOREVER and LAST not in duty.met]
+    return [
+        (duty._replace(uncertainties=()), ns) for duty, ns in duties if duty.until == FOREVER and LAST not in duty.met
+    ]
 
 
 @derived
 def _duty_to_serve(table: Table) -> Duty | None:
-    if "availability" in table.run.unjudged or not _has_leader(table):
+    if "availability" in table.run.unchecked or not _has_leader(table):
         return None
     return next((duty for _, duty in availability.certain_duties(table) if duty.until == FOREVER), None)
 
@@ -334,7 +351,7 @@ def _unfinished(table: Table) -> tuple[bool, bool]:
 @derived
 def _boots(table: Table) -> list[Intervals]:
     """For each server that boots, or has yet to rejoin with changed data while no fault is active: since when."""
-    if "convergence" in table.run.unjudged:
+    if "convergence" in table.run.unchecked:
         return []
     hosts = [host for host in table.hosts("booting", LAST) if table.group is None or host in table.run.voters]
     times = [boot for host in hosts for boot in convergence.boots(table, host)]
@@ -379,7 +396,7 @@ def _is_assumed(table: Table) -> bool:
 def _is_stable(table: Table) -> bool:
     """Whether the group has a leader now, or needs none."""
     majority, phase = certain_majority(table).at(LAST), table.phases.at(LAST)
-    if "convergence" in table.run.unjudged or (majority and majority.gray):
+    if "convergence" in table.run.unchecked or (majority and majority.gray):
         return _has_leader(table)
     if phase in RECOVERY_PHASES and not convergence.has_recovered(table, phase):
         return False

@@ -1,8 +1,9 @@
-"""Silence is not evidence: witnesses against what servers did *not* report (docs/judging.md, "Witnesses").
+"""Silence is not evidence: witnesses against what servers did *not* report (docs/checking.md, "Witnesses").
 
 A log can drop a line, and a pattern can miss one.  So in a run with `complete_reports: false`, three kinds of witness
 can contradict the reports: a reply to a `status` request, an acknowledged write, and followers that name a leader which
-has not said that it leads.  Each is a `Doubt` for as long as it lasts.  The time before and after it is still judged:
+has not said that it leads.  Each is a `Uncertainty` for as long as it lasts.  The time before and after it is still
+judged:
 
     reports    n1 has no leader ------------------------------------------|
     write via n1                     |--ok--|
@@ -13,9 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.checker.facts import names, writes
+from onethrone.checker.facts import dns, writes
 from onethrone.checker.facts.conditions import Majority, conditions
-from onethrone.checker.facts.fact import IMPAIRING, Doubt, Fact
+from onethrone.checker.facts.fact import IMPAIRING, Fact, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals, sweep
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived, last_until
@@ -29,7 +30,7 @@ QUOTE_CHARS = 200
 Roles = dict[Fact, Intervals]
 
 
-def of_a_leader(table: Table, majority: Majority, since: int, until: int) -> Iterator[Doubt]:
+def of_a_leader(table: Table, majority: Majority, since: int, until: int) -> Iterator[Uncertainty]:
     """Yields the witnesses that a majority had a leader within a span, in ns, in which its reports show none."""
     if table.run.complete_reports is not False:
         return
@@ -37,7 +38,7 @@ def of_a_leader(table: Table, majority: Majority, since: int, until: int) -> Ite
     for op in _statuses(table, majority.hosts, since, until):
         if op.value["role"] in ("LEADING", "FOLLOWING") and not _was_reported(table, roles, op):
             proof = f"{op.process}'s status disagrees (op {op.index})"
-            yield Doubt(_reason(table, str(op.process), proof, until), ("wait",), op.earliest, op.latest + 1)
+            yield Uncertainty(_reason(table, str(op.process), proof, until), ("wait",), op.earliest, op.latest + 1)
     for invoke, ok in (attempt for attempt in writes.attempts(table, since, until) if attempt.is_ok):
         if ok is not None and ok.time <= until and ok.server in majority.hosts:
             current = [
@@ -45,12 +46,14 @@ def of_a_leader(table: Table, majority: Majority, since: int, until: int) -> Ite
             ]
             if majority.gray or not _has_leader(ok.server, current):
                 proof = f"a write through {ok.server} succeeded (op {ok.index})"
-                yield Doubt(_reason(table, ok.server, proof, until), ("wait",), invoke.time, ok.time + 1)
-    yield from sorted(_followers(table, majority, roles, since, until), key=lambda doubt: doubt.since - doubt.until)
+                yield Uncertainty(_reason(table, ok.server, proof, until), ("wait",), invoke.time, ok.time + 1)
+    yield from sorted(
+        _followers(table, majority, roles, since, until), key=lambda uncertainty: uncertainty.since - uncertainty.until
+    )
     yield from _strangers(table, majority, roles, since, until) if table.run.replication else ()
 
 
-def _strangers(table: Table, majority: Majority, roles: Roles, since: int, until: int) -> Iterator[Doubt]:
+def _strangers(table: Table, majority: Majority, roles: Roles, since: int, until: int) -> Iterator[Uncertainty]:
     """A replica that joins a primary while no member leads has found one that the run does not know."""
     for follows in (fact for fact in roles if fact.kind == "follows" and not fact.peer and fact.host in majority.hosts):
         for start, end in roles[follows].overlapping(since, until):
@@ -59,15 +62,15 @@ def _strangers(table: Table, majority: Majority, roles: Roles, since: int, until
                 message = (
                     f"{follows.host} seems to follow a {table.run.words.leader} that is no member; check the members"
                 )
-                yield Doubt(Reason("contradicted", message, (follows.host,)), ("wait",), start, end)
+                yield Uncertainty(Reason("contradicted", message, (follows.host,)), ("wait",), start, end)
 
 
-def of_stepping_down(table: Table, host: str, since: int, until: int) -> Iterator[Doubt]:
+def of_stepping_down(table: Table, host: str, since: int, until: int) -> Iterator[Uncertainty]:
     """Yields the witnesses that a leader had stepped down within a span.  Without a quorum, it cannot come back."""
     for op in _statuses(table, frozenset([host]), since, until) if table.run.complete_reports is False else ():
         if op.value["role"] != "LEADING":
             reason = _reason(table, host, f"{host}'s status disagrees (op {op.index})", until)
-            yield Doubt(reason, ("wait",), op.earliest, until, frozenset([host]))
+            yield Uncertainty(reason, ("wait",), op.earliest, until, frozenset([host]))
 
 
 @derived
@@ -98,7 +101,7 @@ def _has_leader(host: str, roles: list[Fact]) -> bool:
     )
 
 
-def _followers(table: Table, majority: Majority, roles: Roles, since: int, until: int) -> Iterator[Doubt]:
+def _followers(table: Table, majority: Majority, roles: Roles, since: int, until: int) -> Iterator[Uncertainty]:
     """Like a leadership, their word has to last for the time of failure detection."""
     for follows in (fact for fact in roles if fact.kind == "follows" and fact.peer in table.run.ensemble):
         agreed = _agreed(table, majority, roles, follows, since).within(since, until)
@@ -106,7 +109,7 @@ def _followers(table: Table, majority: Majority, roles: Roles, since: int, until
             for start, end in agreed.within(named_at, min(named_until, _objects_at(table, follows, named_at))):
                 if end - start >= table.run.detection_ns and (report := table.report_at(follows.host, end - 1)):
                     proof = f"{follows.host} names {follows.peer} as its {table.run.words.leader} (op {report.index})"
-                    yield Doubt(_reason(table, follows.peer, proof, until), ("wait",), start, end)
+                    yield Uncertainty(_reason(table, follows.peer, proof, until), ("wait",), start, end)
 
 
 def _agreed(table: Table, majority: Majority, roles: Roles, follows: Fact, time: int) -> Intervals:
@@ -149,7 +152,7 @@ def _reason(table: Table, host: str, proof: str, until: int) -> Reason:
             f", and {host} logged a line that no pattern matched: {str(unmatched.value.get('line'))[:QUOTE_CHARS]!r}"
         )
     advice = table.run.reports_from or "how its log is parsed"
-    faults = names.causes(table, table.run.ensemble, 0, until)
-    if stale := [one for one in faults if one["lookups"].get("answer") in ("stale", names.CACHED)]:
+    faults = dns.causes(table, table.run.ensemble, 0, until)
+    if stale := [one for one in faults if one["lookups"].get("answer") in ("stale", dns.CACHED)]:
         advice += f", and whether it took one server for another after {stale[0]['f']} {stale[0]['fault']}"
     return Reason("contradicted", f"{proof}; check {advice}", (host,))

@@ -1,4 +1,4 @@
-"""What a promise makes its sentences from: `Phrases` for the damage of a run, and `PromiseSummary` for its summary.
+"""What a promise makes its sentences from: `Phrases` for the damage of a run, and `GuaranteeSummary` for its summary.
 
 >>> forgot = Violation("votes", "", [], ["n2"], [], 16, code="vote-forgotten", numbers={"epoch": 4})
 >>> phrases = Phrases([forgot], Result("votes", False, [forgot]), Vocabulary(epoch="term"))
@@ -98,7 +98,7 @@ def name_servers(names: Iterable[str]) -> str:
     return plural(len(servers), "server") if len(servers) > NAMED_MAX else join_with_and(servers) or "A server"
 
 
-class PromiseSummary(NamedTuple):
+class GuaranteeSummary(NamedTuple):
     """One promise's `result`, with as much of the verdict as its sentences may depend on."""
 
     result: Result
@@ -110,6 +110,6 @@ class PromiseSummary(NamedTuple):
     limits: Sequence[Violation]
     """The overlaps that no lease could have prevented."""
 
-    def is_broken(self, promise: str) -> bool:
+    def is_violated(self, guarantee: str) -> bool:
         """Whether another promise is invalid in this run."""
-        return promise in self.results and self.results[promise].status == "invalid"
+        return guarantee in self.results and self.results[guarantee].status == "failed"

@@ -54,7 +54,7 @@ def describe_unexpected(error: BaseException) -> str:
     return f"{type(error).__name__}: {message}{function}"
 
 
-_IRREGULAR_FLAGS = {"settings": "--set", "promises": "--promise"}
+_IRREGULAR_FLAGS = {"settings": "--set", "guarantees": "--guarantee"}
 
 
 @dataclass(frozen=True)

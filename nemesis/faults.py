@@ -1,8 +1,8 @@
 """Faults as data: what goes wrong, to whom, from when to when.
 
-The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`KINDS`), its targets symbolically
-(`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it lasts, and the
-kind's own parameters.  `resolve` makes a `ResolvedFault` of it when it is due.
+The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`FAULT_TYPES`), its targets
+symbolically (`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it
+lasts, and the kind's own parameters.  `resolve` makes a `ResolvedFault` of it when it is due.
 
 A `ResolvedFault` says exactly which servers and links it touches.  It goes into the history before anything is sent.
 The injectors execute its `requests`, the simulator applies the same fault (`harness.simulator.fault_models`),
@@ -25,13 +25,13 @@ The rules:
 2.  A kind may need one of its `backends` on the hosts.  A schedule with a fault that a host cannot do is refused
     before the run, with the reason; it is never recorded as done.
 3.  Two faults may hold the same server or link.  It is released when the last of them is over.
-4.  Everything that depends on the kind is in the kind's own file (`nemesis.kinds`).
+4.  Everything that depends on the kind is in the kind's own file (`nemesis.fault_types`).
 5.  A fault may wait for an event instead of a time (`when`).  `nemesis.scheduler` says what happens then.
 6.  A fault may wait for the cluster before it starts (`after`) or stops (`until`).  See `nemesis.timeline`.
 
 Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 
-    >>> fault = Fault(id="f3", kind="partition", shape="isolate", targets="leader", at_s=12.5, for_s=3.0)
+    >>> fault = Fault(id="f3", type="partition", shape="isolate", targets="leader", at_s=12.5, for_s=3.0)
     >>> resolve(fault, ClusterView(servers=("n1", "n2", "n3"), leader="n2"), seed=7).grudge
     {'n1': ['n2'], 'n2': ['n1', 'n3'], 'n3': ['n2']}
 """
@@ -49,17 +49,17 @@ from typing import Any
 
 import msgspec
 
-from onethrone.nemesis import grudges, kinds, targets
-from onethrone.nemesis.kinds import backends
-from onethrone.nemesis.kinds.backends import Backend
-from onethrone.nemesis.kinds.interface import (
+from onethrone.nemesis import fault_types, grudges, targets
+from onethrone.nemesis.fault_types import backends
+from onethrone.nemesis.fault_types.backends import Backend
+from onethrone.nemesis.fault_types.interface import (
     CONVERGED,
     Change,
-    Draw,
+    DefaultUse,
     Effects,
     Fault,
     FaultError,
-    Kind,
+    FaultType,
     Param,
     Request,
     When,
@@ -71,8 +71,8 @@ _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's table
 WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60)}
 """The checkers put ops in order that are up to two minutes late, and an event may be received that late."""
 
-KINDS: dict[str, Kind] = {}
-"""Every kind of `nemesis.kinds`, by its name, the simplest first."""
+FAULT_TYPES: dict[str, FaultType] = {}
+"""Every kind of `nemesis.fault_types`, by its name, the simplest first."""
 BACKENDS: dict[str, Backend] = {}
 """The back ends of all kinds, by their names."""
 
@@ -81,70 +81,80 @@ class DeclarationError(TypeError):
     """The declaration of a kind is incomplete or wrong.  The message names the class and every problem."""
 
 
-def register(kind: Kind) -> None:
+def register(fault_type: FaultType) -> None:
     """Add a kind.  Raises DeclarationError."""
-    if problems := list(kind.declaration_problems()) or list(dict.fromkeys(_registration_problems(kind))):
-        raise DeclarationError(f"{type(kind).__module__}.{type(kind).__name__}: {'; '.join(problems)}")
-    KINDS[kind.name] = kind
-    BACKENDS.update((backend.name, backend) for backend in kind.backends)
+    if problems := list(fault_type.declaration_problems()) or list(dict.fromkeys(_registration_problems(fault_type))):
+        raise DeclarationError(f"{type(fault_type).__module__}.{type(fault_type).__name__}: {'; '.join(problems)}")
+    FAULT_TYPES[fault_type.name] = fault_type
+    BACKENDS.update((backend.name, backend) for backend in fault_type.backends)
 
 
-def _registration_problems(kind: Kind) -> Iterator[str]:
+def _registration_problems(fault_type: FaultType) -> Iterator[str]:
     """What clashes with other kinds, and why a storm would draw invalid faults of this one."""
-    if kind.name in KINDS:
-        yield f"the name {kind.name!r} is taken"
-    for backend in kind.backends:
+    if fault_type.name in FAULT_TYPES:
+        yield f"the name {fault_type.name!r} is taken"
+    for backend in fault_type.backends:
         if BACKENDS.get(backend.name, backend) != backend:
             yield f"another back end is called {backend.name!r}"
         if not (backend.test or backend in vars(backends).values()):
             yield f"its back end {backend.name!r} has no `test`"
     rng = random.Random(0)
-    for template in kind.templates:
-        if template.kind != kind.name:
-            yield f"one of its templates is of the kind {template.kind!r}"
-        aim = template.targets or ("leader" if template in kind.permanent else "")
-        fault = Fault("f1", kind.name, 1.0, 1.0, aim, template.shape, kind.draw(rng, template.variant))
-        yield from (f"it draws an invalid fault: {error}" for error in _mistakes(fault, kind))
+    for template in fault_type.templates:
+        if template.type != fault_type.name:
+            yield f"one of its templates is of the kind {template.type!r}"
+        aim = template.targets or ("leader" if template in fault_type.permanent else "")
+        fault = Fault(
+            "f1", fault_type.name, 1.0, 1.0, aim, template.shape, fault_type.pick_params(rng, template.variant)
+        )
+        yield from (f"it draws an invalid fault: {error}" for error in _mistakes(fault, fault_type))
 
 
-def kinds_in(module: ModuleType) -> list[Kind]:
+def fault_types_in(module: ModuleType) -> list[FaultType]:
     """The kinds that a module defines.  A class without a name is only a base, if others derive from it."""
-    classes = [value for value in vars(module).values() if isinstance(value, type) and issubclass(value, Kind)]
+    classes = [value for value in vars(module).values() if isinstance(value, type) and issubclass(value, FaultType)]
     defined = [cls for cls in classes if cls.__module__ == module.__name__]
     return [cls() for cls in defined if "name" in vars(cls) or not cls.__subclasses__()]
 
 
+_SORTED_AS = {"isolate_clients": "cut_clients", "partition_port": "cut_port"}
+"""Modules that sort under their former names. The order of the registry decides which schedule a seed generates."""
+
+
 def _register_all() -> None:
-    modules = [
-        importlib.import_module(info.name) for info in pkgutil.iter_modules(kinds.__path__, f"{kinds.__name__}.")
-    ]
-    declared = [kind for module in modules for kind in kinds_in(module)]
-    for kind in sorted(declared, key=lambda kind: kind.simplicity):
-        register(kind)
+    names = [info.name for info in pkgutil.iter_modules(fault_types.__path__)]
+    names.sort(key=lambda name: _SORTED_AS.get(name, name))
+    modules = [importlib.import_module(f"{fault_types.__name__}.{name}") for name in names]
+    declared = [fault_type for module in modules for fault_type in fault_types_in(module)]
+    for fault_type in sorted(declared, key=lambda fault_type: fault_type.simplicity):
+        register(fault_type)
 
 
 def check_actions() -> None:
     """Check that hosts know the requests of every kind.  Raises DeclarationError."""
     from onethrone.nemesis.injector.actions import ACTIONS  # slow to import, and only runs on hosts need it
 
-    for kind in KINDS.values():
-        if "by" not in kind.request and (do := kind.request["do"]) not in ACTIONS:
-            raise DeclarationError(f"{kind.name}: no action does {do!r}; there are: {', '.join(ACTIONS)}")
+    for fault_type in FAULT_TYPES.values():
+        if "by" not in fault_type.request and (do := fault_type.request["do"]) not in ACTIONS:
+            raise DeclarationError(f"{fault_type.name}: no action does {do!r}; there are: {', '.join(ACTIONS)}")
 
 
-def kind_noun(name: str) -> str:
+def fault_type_noun(name: str) -> str:
     """What a sentence calls a kind of fault, such as "packet loss".  A kind that is not registered keeps its name."""
-    return (KINDS[name].noun if name in KINDS else "") or name
+    return (FAULT_TYPES[name].noun if name in FAULT_TYPES else "") or name
 
 
-def describe_changes(kind: str, evidence: Mapping[str, Any]) -> str:
+def describe_changes(fault_type: str, evidence: Mapping[str, Any]) -> str:
     """What a fault changed, from its evidence by host: "n2: 3 files deleted".  Empty if its name says it all."""
-    return _by_host(evidence, KINDS[kind].describe_evidence) if kind in KINDS else ""
+    return _by_host(evidence, FAULT_TYPES[fault_type].describe_evidence) if fault_type in FAULT_TYPES else ""
 
 
-def describe_measurements(kind: str, evidence: Mapping[str, Any]) -> str:
+def describe_measurements(fault_type: str, evidence: Mapping[str, Any]) -> str:
     """What the hosts measured while a fault held, from the evidence of its end.  Empty if they measured nothing."""
-    return _by_host(dict(sorted(evidence.items())), KINDS[kind].describe_measurement) if kind in KINDS else ""
+    return (
+        _by_host(dict(sorted(evidence.items())), FAULT_TYPES[fault_type].describe_measurement)
+        if fault_type in FAULT_TYPES
+        else ""
+    )
 
 
 def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str:
@@ -157,26 +167,31 @@ def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str
 
 def is_refusal(name: str) -> bool:
     """Whether the links of this kind of fault refuse connections, instead of falling silent."""
-    return name in KINDS and KINDS[name].refuses
+    return name in FAULT_TYPES and FAULT_TYPES[name].refuses
 
 
-def kind_hint(word: str) -> str:
+def fault_type_hint(word: str) -> str:
     """The end of a sentence that refuses `word` as a kind.  It guesses only at a typo, and never a loss of data.
 
-    >>> kind_hint("kil"), kind_hint("restart"), kind_hint("new-ip") == kind_hint("swipe")
+    >>> fault_type_hint("kil"), fault_type_hint("restart"), fault_type_hint("new-ip") == fault_type_hint("swipe")
     (' (did you mean kill?)', ' (did you mean stop?)', True)
     """
     if word == "disk-lying":
         return " (it was removed after version 0.4; `restore` also takes a server back to its earlier data)"
-    harmless = {name: kind.name for kind in KINDS.values() if not kind.alone for name in (kind.name, *kind.synonyms)}
+    harmless = {
+        name: fault_type.name
+        for fault_type in FAULT_TYPES.values()
+        if not fault_type.alone
+        for name in (fault_type.name, *fault_type.synonyms)
+    }
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
         return f" (did you mean {harmless[close[0]]}?)"
     return " (`onethrone list faults` has all kinds, and docs/limits.md what none does)"
 
 
-def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
+def default_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
     """The kinds that are drawn in any of these places when none are asked for."""
-    return [name for name, kind in KINDS.items() if kind.drawn & where]
+    return [name for name, fault_type in FAULT_TYPES.items() if fault_type.default_use & where]
 
 
 def conflicts(names: Collection[str]) -> list[str]:
@@ -184,8 +199,8 @@ def conflicts(names: Collection[str]) -> list[str]:
     return [
         f"{name} and {other} cannot be in one run: {reason}"
         for name in names
-        if name in KINDS
-        for other, reason in KINDS[name].conflicts.items()
+        if name in FAULT_TYPES
+        for other, reason in FAULT_TYPES[name].conflicts.items()
         if other in names
     ]
 
@@ -204,28 +219,28 @@ class ResolvedFault(msgspec.Struct, frozen=True):
     grudge: dict[str, list[str]] = {}
 
     @property
-    def kind(self) -> Kind:
-        return KINDS[self.fault.kind]
+    def fault_type(self) -> FaultType:
+        return FAULT_TYPES[self.fault.type]
 
     @property
     def acting(self) -> tuple[str, ...]:
         """The hosts on which something is done: a slow link is made at its sender."""
-        return tuple(self.kind.acting(self.hosts, self.grudge))
+        return tuple(self.fault_type.acting(self.hosts, self.grudge))
 
     @property
     def effects(self) -> Effects:
         """What it takes from whom, as the module's docstring lists it."""
-        return self.kind.effects(self.hosts, self.grudge, self.fault.params)
+        return self.fault_type.effects(self.hosts, self.grudge, self.fault.params)
 
     @property
     def change(self) -> Change | None:
         """Its step between start and stop, if it has one."""
-        return self.kind.change(self.fault, self.hosts, self.grudge)
+        return self.fault_type.change(self.fault, self.hosts, self.grudge)
 
     @property
     def limited_effects(self) -> Effects:
         """What counts against the limits (`nemesis.limits`)."""
-        return self.effects or ([{"down": list(self.hosts)}] if self.kind.hides_server else [])
+        return self.effects or ([{"down": list(self.hosts)}] if self.fault_type.hides_server else [])
 
     def value(self, step: str) -> dict[str, Any]:
         """The value of the history op for `step`: "start", "change" or "stop"."""
@@ -239,11 +254,11 @@ class ResolvedFault(msgspec.Struct, frozen=True):
             value["shape"] = fault.shape
         if self.grudge and not any("names" in effect for effect in self.effects):  # readers take it for cut links
             value["grudge"] = self.grudge
-        if self.kind.moves:
+        if self.fault_type.moves:
             value["moved"] = list(self.hosts)
         value |= fault.params
-        value |= self.kind.history_fields(fault.params)
-        if (size := self.kind.size(fault.params)) is not None and step == "start":
+        value |= self.fault_type.history_fields(fault.params)
+        if (size := self.fault_type.size(fault.params)) is not None and step == "start":
             value["size"] = {name: round(amount, 9) for name, amount in size.items()}
         change = self.change if step == "change" else None
         value["effects"] = self.effects if step == "start" else change.effects if change else []
@@ -254,8 +269,8 @@ class ResolvedFault(msgspec.Struct, frozen=True):
 
         Where there is a choice of back ends, each request lists their names as `backends`.
         """
-        requests = self.kind.requests(self.fault, self.hosts, self.grudge, addresses)
-        names = [backend.name for backend in self.kind.backends]
+        requests = self.fault_type.requests(self.fault, self.hosts, self.grudge, addresses)
+        names = [backend.name for backend in self.fault_type.backends]
         return {host: request | {"backends": names} for host, request in requests.items()} if names[1:] else requests
 
     def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
@@ -275,13 +290,13 @@ def check(fault: Fault) -> None:
 
 def mistakes(fault: Fault) -> list[FaultError]:
     """Everything that is wrong with a fault, but for mistakes that only show once the others are corrected."""
-    return _mistakes(fault, KINDS.get(fault.kind))
+    return _mistakes(fault, FAULT_TYPES.get(fault.type))
 
 
-def _mistakes(fault: Fault, kind: Kind | None) -> list[FaultError]:
+def _mistakes(fault: Fault, fault_type: FaultType | None) -> list[FaultError]:
     errors = []
-    if kind is None:
-        errors.append(FaultError("kind", f"there is no kind {fault.kind!r:.50}{kind_hint(fault.kind)}"))
+    if fault_type is None:
+        errors.append(FaultError("type", f"there is no kind {fault.type!r:.50}{fault_type_hint(fault.type)}"))
     if not _ID.fullmatch(fault.id):
         errors.append(FaultError("id", f"{fault.id!r} is not an id of at most 64 letters, digits and _"))
     if not 0 <= fault.at_s < 1e7:
@@ -290,11 +305,11 @@ def _mistakes(fault: Fault, kind: Kind | None) -> list[FaultError]:
         errors.append(FaultError("for_s", f"{fault.for_s:g} is not a length of time; without one it is permanent"))
     if problem := targets.problem(fault.targets):
         errors.append(FaultError("targets", problem))
-    if kind is None:
+    if fault_type is None:
         return errors
     for rule in (_check_shape, _check_event, _check_params, _check_conditions):
         try:
-            rule(fault, kind)
+            rule(fault, fault_type)
         except FaultError as error:
             errors.append(error)
             if rule is _check_params:  # its conditions depend on its parts, and those on its parameters
@@ -302,38 +317,38 @@ def _mistakes(fault: Fault, kind: Kind | None) -> list[FaultError]:
     return errors
 
 
-def _check_event(fault: Fault, kind: Kind) -> None:
+def _check_event(fault: Fault, fault_type: FaultType) -> None:
     if fault.when is not None:
         _check_when(fault.when)
     elif fault.targets == targets.REPORTER:
         raise FaultError("targets", f"{targets.REPORTER} needs an event that the fault waits for: when")
 
 
-def _check_conditions(fault: Fault, kind: Kind) -> None:
+def _check_conditions(fault: Fault, fault_type: FaultType) -> None:
     for field, condition in (("after", fault.after), ("until", fault.until)):
         if condition not in ("", CONVERGED):
             raise FaultError(field, f"there is no condition {condition!r}; use {CONVERGED!r}")
-    if fault.when is not None and len(kind.parts(fault, 3)) > 1:
-        raise FaultError("when", f"a {fault.kind} is several faults in a row, which cannot wait for one event")
+    if fault.when is not None and len(fault_type.parts(fault, 3)) > 1:
+        raise FaultError("when", f"a {fault.type} is several faults in a row, which cannot wait for one event")
     if not fault.until:
         return
     if fault.for_s is None:
         raise FaultError("until", "a fault that is held needs for_s, the least time that it lasts")
     if fault.has_own_timer:
         raise FaultError("until", "a fault that waits for an event (when) cannot be held, unless it `blocks`")
-    if len(kind.parts(fault, 3)) > 1:
-        raise FaultError("until", f"a {fault.kind} is several faults in a row, which cannot be held")
+    if len(fault_type.parts(fault, 3)) > 1:
+        raise FaultError("until", f"a {fault.type} is several faults in a row, which cannot be held")
 
 
-def _check_shape(fault: Fault, kind: Kind) -> None:
-    if kind.shaped and fault.shape not in grudges.SHAPES:
-        raise FaultError("shape", f"{fault.kind} needs a shape: {', '.join(grudges.SHAPES)}")
-    if kind.shaped and not fault.targets and fault.shape in grudges.AIMED:
+def _check_shape(fault: Fault, fault_type: FaultType) -> None:
+    if fault_type.shaped and fault.shape not in grudges.SHAPES:
+        raise FaultError("shape", f"{fault.type} needs a shape: {', '.join(grudges.SHAPES)}")
+    if fault_type.shaped and not fault.targets and fault.shape in grudges.AIMED:
         raise FaultError("targets", f"the shape {fault.shape} needs targets: {', '.join(targets.TARGETS)}")
-    if not kind.shaped and fault.shape:
-        raise FaultError("shape", f"{fault.kind} takes no shape")
-    if not kind.shaped and not fault.targets:
-        raise FaultError("targets", f"{fault.kind} needs targets: {', '.join(targets.TARGETS)}")
+    if not fault_type.shaped and fault.shape:
+        raise FaultError("shape", f"{fault.type} takes no shape")
+    if not fault_type.shaped and not fault.targets:
+        raise FaultError("targets", f"{fault.type} needs targets: {', '.join(targets.TARGETS)}")
 
 
 def _check_when(when: When) -> None:
@@ -348,18 +363,18 @@ def _check_when(when: When) -> None:
             raise FaultError(f"when.{name}", f"{getattr(when, name):g} is not from {low:g} to {high:g}")
 
 
-def _check_params(fault: Fault, kind: Kind) -> None:
-    takes = ", ".join(kind.params) or "none"
+def _check_params(fault: Fault, fault_type: FaultType) -> None:
+    takes = ", ".join(fault_type.params) or "none"
     for name, value in fault.params.items():
-        param = kind.params.get(name)
+        param = fault_type.params.get(name)
         if param is None:
-            raise FaultError("params", f"{fault.kind} has no parameter {name!r}; it takes: {takes}")
+            raise FaultError("params", f"{fault.type} has no parameter {name!r}; it takes: {takes}")
         if problem := _value_problem(param, value):
             raise FaultError(f"params.{name}", f"{value!r} {problem}")
-    for name, param in kind.params.items():
+    for name, param in fault_type.params.items():
         if name not in fault.params and not param.optional:
-            raise FaultError("params", f"{fault.kind} needs {name} ({param.doc})")
-    kind.check_params(fault)
+            raise FaultError("params", f"{fault.type} needs {name} ({param.doc})")
+    fault_type.check_params(fault)
 
 
 def _value_problem(param: Param, value: Any) -> str:
@@ -380,21 +395,21 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     """Resolve a fault's targets and shape to servers and links.  A function of its arguments."""
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
-    if not KINDS[fault.kind].shaped:
+    if not FAULT_TYPES[fault.type].shaped:
         stores = [server for server in view.servers if server not in view.candidates]
-        if KINDS[fault.kind].changes_members:
+        if FAULT_TYPES[fault.type].changes_members:
             return _resolve_change(fault, targets.Targets(hosts, reason), view, rng)
-        if name := KINDS[fault.kind].target_param:
+        if name := FAULT_TYPES[fault.type].target_param:
             others = _others(fault.params[name], view, rng) if name in fault.params else stores or view.servers
             if hosts and not others:
                 return ResolvedFault(fault, (), (), f"{name} = {fault.params[name]}")
             return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
-        hosts, grudge = KINDS[fault.kind].aim(fault.params, hosts, view, rng)
+        hosts, grudge = FAULT_TYPES[fault.type].aim(fault.params, hosts, view, rng)
         return ResolvedFault(fault, hosts, hosts, reason, grudge)
     if fault.targets and not hosts and (fault.targets not in targets.TARGETS or fault.targets in targets.NO_MEMBERS):
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
-    if not (view.deciders or set(hosts).intersection(view.services)):  # services then stay connected to everybody
+    if not (view.coordinators or set(hosts).intersection(view.services)):  # services then stay connected to everybody
         view = msgspec.structs.replace(view, services=())
     if fault.shape == "halves" and view.hosts != view.servers:
         links = grudges.links("split", view.hosts, _one_half(view, rng), rng)
@@ -406,12 +421,12 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
 
 def _resolve_change(fault: Fault, chosen: targets.Targets, view: ClusterView, rng: random.Random) -> ResolvedFault:
     """The parameter that says which server is asked becomes that server's host."""
-    kind = KINDS[fault.kind]
-    if target := fault.params.get(kind.target_param):
+    fault_type = FAULT_TYPES[fault.type]
+    if target := fault.params.get(fault_type.target_param):
         if not (asked := _others(target, view, rng)):
-            return ResolvedFault(fault, (), (), f"{kind.target_param} = {target}")
-        fault = msgspec.structs.replace(fault, params=fault.params | {kind.target_param: asked[0]})
-    hosts, _ = kind.aim(fault.params, chosen.hosts, view, rng)
+            return ResolvedFault(fault, (), (), f"{fault_type.target_param} = {target}")
+        fault = msgspec.structs.replace(fault, params=fault.params | {fault_type.target_param: asked[0]})
+    hosts, _ = fault_type.aim(fault.params, chosen.hosts, view, rng)
     return ResolvedFault(fault, hosts, hosts, chosen.reason)
 
 
@@ -423,7 +438,7 @@ def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]
 def _one_half(view: ClusterView, rng: random.Random) -> tuple[str, ...]:
     """The smaller half of the members, with either half of the deciders.  All other hosts are with the other half."""
     half = rng.sample(view.servers, len(view.servers) // 2)
-    if apart := [host for host in view.deciders if host not in view.servers]:
+    if apart := [host for host in view.coordinators if host not in view.servers]:
         half += rng.sample(apart, (len(apart) + rng.randrange(2)) // 2)
     return tuple(half)
 
@@ -434,18 +449,18 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
     A server that is cut off is cut off from spares and removed servers, too.  Else one that joins would bridge the cut.
     Where deciders replace a primary, it is cut off from them, and from every other service.
     """
-    stores = view.deciders or tuple(server for server in view.servers if server not in view.candidates)
+    stores = view.coordinators or tuple(server for server in view.servers if server not in view.candidates)
     members = tuple(server for server in view.hosts if server in view.servers or server in chosen)
     if shape == grudges.FROM_PEERS:
         return members
     if shape == "majorities-ring" and len(stores) >= 3:
         return stores
     with_stores = tuple(server for server in view.hosts if server in chosen or server in stores)
-    single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1 and not view.deciders
+    single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1 and not view.coordinators
     if single_link or shape == grudges.FROM_STORE:
         return with_stores
-    cuts_off = shape in grudges.AIMED or shape == "shatter"
-    return tuple(server for server in view.hosts if cuts_off or server in members or server in view.deciders)
+    isolates = shape in grudges.AIMED or shape == "shatter"
+    return tuple(server for server in view.hosts if isolates or server in members or server in view.coordinators)
 
 
 _register_all()

@@ -37,9 +37,9 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import KINDS, Fault, resolve
+from onethrone.nemesis.fault_types.interface import Effects
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, resolve
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.interface import Effects
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import NO_MEMBERS, ClusterView, pick, rng_of
 
@@ -139,7 +139,7 @@ def within(
     """The schedule without the faults that might exceed the limits, whoever leads; and the reasons, by fault id.
 
     Permanent faults get priority: without one, majority recovery shows nothing.  `beside` are the `services` and the
-    `deciders` of a `ClusterView`.
+    `coordinators` of a `ClusterView`.
     """
     free = [server for server in servers if server not in limits.never]
     aimed: dict[str, tuple[str, ...]] = {}
@@ -149,19 +149,19 @@ def within(
         reporter=next(iter(free), None),
         protected=frozenset(limits.never),
         candidates=tuple(candidates),
-        acting=tuple(server for server in free if server in candidates)[:1],
+        working=tuple(server for server in free if server in candidates)[:1],
         aimed=aimed,
         spares=tuple(spares),
     )
     view = msgspec.structs.replace(view, **beside)
     for fault in schedule.faults:
-        is_change = KINDS[fault.kind].changes_members  # a replacement has a second host
+        is_change = FAULT_TYPES[fault.type].changes_members  # a replacement has a second host
         hosts = pick(fault.targets, view, rng_of(schedule.seed, fault.id)).hosts
         aimed[fault.id] = (resolve(fault, view, schedule.seed).targets or hosts) if is_change else hosts
     accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
-        parts = [_resolve_part(part, schedule, view) for part in KINDS[fault.kind].parts(fault, len(servers))]
+        parts = [_resolve_part(part, schedule, view) for part in FAULT_TYPES[fault.type].parts(fault, len(servers))]
         reason = next(filter(None, (_refusal(part, [*accepted, *parts], limits, view) for part in parts)), "")
         if reason:
             refused[fault.id] = reason
@@ -181,9 +181,11 @@ def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _Limite
     resolved = resolve(part, view, schedule.seed)
     reference = target_lists.reference_of(part.targets)
     origin = reference.fault if reference else part.id
-    is_about_others = resolved.kind.changes_members or part.targets in NO_MEMBERS
+    is_about_others = resolved.fault_type.changes_members or part.targets in NO_MEMBERS
     effects = resolved.limited_effects
-    if resolved.kind.shaped:  # a spare that a fault is aimed at may have joined by then, so only its links are left out
+    if (
+        resolved.fault_type.shaped
+    ):  # a spare that a fault is aimed at may have joined by then, so only its links are left out
         effects = on_members(effects, msgspec.structs.replace(view, spares=tuple({*view.spares} - {*resolved.targets})))
     return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, effects, origin, is_about_others)
 

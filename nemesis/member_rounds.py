@@ -16,8 +16,8 @@ The rules:
 4.  The kinds take turns.  One that is impossible just now waits for its next turn.
 5.  A system may refuse changes for a while after a fault.  The round waits that long, or its partner would miss.
 
->>> draws = MemberRounds(random.Random(2), ["add-member", "kill"], 3, Changes(spares=1), unit_s=2.0)
->>> [(fault.kind, fault.targets) for fault in draws.next()], draws.next()
+>>> rounds = MemberRounds(random.Random(2), ["add-member", "kill"], 3, Changes(spares=1), unit_s=2.0)
+>>> [(fault.type, fault.targets) for fault in rounds.next()], rounds.next()
 ([('add-member', 'spare'), ('kill', 'leader')], [])
 """
 
@@ -28,9 +28,8 @@ from collections import deque
 from collections.abc import Collection
 from typing import NamedTuple
 
-from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.kinds.interface import Fault, Params, log_uniform
-from onethrone.nemesis.kinds.members import (
+from onethrone.nemesis.fault_types.interface import Fault, Params, log_uniform
+from onethrone.nemesis.fault_types.members import (
     MIN_VOTERS,
     RETURNS,
     RUNNING,
@@ -40,10 +39,11 @@ from onethrone.nemesis.kinds.members import (
     RemoveMember,
     ReplaceMember,
 )
-from onethrone.nemesis.possible_changes import VOTERS_MIN
+from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.membership_validation import VOTERS_MIN
 from onethrone.nemesis.targets import REMOVED, SPARE
 
-ADD, REMOVE, REPLACE = MEMBER_KINDS = (AddMember.name, RemoveMember.name, ReplaceMember.name)
+ADD, REMOVE, REPLACE = MEMBERSHIP_FAULT_TYPES = (AddMember.name, RemoveMember.name, ReplaceMember.name)
 PARTNERS = ("kill", "pause", "partition")
 SPARES = 2
 """The number of spare hosts for a storm that adds servers."""
@@ -72,9 +72,9 @@ class Changes(NamedTuple):
     removes_leader: bool = True
 
 
-def spares_for(kinds: Collection[str]) -> int:
+def spares_for(fault_types: Collection[str]) -> int:
     """The number of spare hosts that a storm of these kinds should get."""
-    return SPARES if ADD in kinds or REPLACE in kinds else 0
+    return SPARES if ADD in fault_types or REPLACE in fault_types else 0
 
 
 class MemberRounds:
@@ -82,19 +82,19 @@ class MemberRounds:
 
     Args:
         rng: The source of all choices.
-        kinds: The kinds that the storm may use.
+        fault_types: The kinds that the storm may use.
         voters: The number of voters at the start.
         changes: What is possible.
         unit_s: How long a failure takes to be noticed.
     """
 
     def __init__(
-        self, rng: random.Random, kinds: Collection[str], voters: int, changes: Changes, unit_s: float
+        self, rng: random.Random, fault_types: Collection[str], voters: int, changes: Changes, unit_s: float
     ) -> None:
         self._rng, self._changes, self._unit_s = rng, changes, unit_s
-        self.kinds = [kind for kind in MEMBER_KINDS if kind in kinds]
-        self._turns = deque(rng.sample(self.kinds, len(self.kinds)))
-        self._partners = [kind for kind in PARTNERS if kind in kinds]
+        self.fault_types = [fault_type for fault_type in MEMBERSHIP_FAULT_TYPES if fault_type in fault_types]
+        self._turns = deque(rng.sample(self.fault_types, len(self.fault_types)))
+        self._partners = [fault_type for fault_type in PARTNERS if fault_type in fault_types]
         self.voters, self._spares, self._removed, self._rounds = voters, changes.spares, 0, 0
 
     @property
@@ -114,12 +114,14 @@ class MemberRounds:
             return None
         while not self._can(self._turns[0]):
             self._turns.rotate(-1)
-        kind = self._turns[0]
+        fault_type = self._turns[0]
         self._turns.rotate(-1)
         self._rounds += 1
         own_id = f"change{self._rounds}"
-        targets, params = self._add() if kind == ADD else self._remove() if kind == REMOVE else self._replace()
-        return Fault(own_id, kind, at_s, round(max(PARTNER_LENGTHS) * self._unit_s, 3), targets, "", params)
+        targets, params = (
+            self._add() if fault_type == ADD else self._remove() if fault_type == REMOVE else self._replace()
+        )
+        return Fault(own_id, fault_type, at_s, round(max(PARTNER_LENGTHS) * self._unit_s, 3), targets, "", params)
 
     def take_spares(self, count: int) -> bool:
         """Sets spare hosts aside for a scenario's own additions.  Returns False if too few are left."""
@@ -128,10 +130,10 @@ class MemberRounds:
         self._spares -= count
         return True
 
-    def _can(self, kind: str) -> bool:
-        if kind == REMOVE:
+    def _can(self, fault_type: str) -> bool:
+        if fault_type == REMOVE:
             return self.voters > VOTERS_MIN
-        return bool(self._spares) or (self._changes.same_host and (kind == REPLACE or bool(self._removed)))
+        return bool(self._spares) or (self._changes.same_host and (fault_type == REPLACE or bool(self._removed)))
 
     def _add(self) -> tuple[str, Params]:
         self.voters += 1
@@ -159,12 +161,12 @@ class MemberRounds:
     def _partner(self, change: Fault) -> Fault:
         """A fault of the leader, of a follower, or of a server that joins or leaves."""
         rng, own = self._rng, f"@{change.id}"
-        has_two_hosts = change.kind == REPLACE and "onto" not in change.params
+        has_two_hosts = change.type == REPLACE and "onto" not in change.params
         victim = rng.choice(
             ("leader", "leader", "follower", rng.choice((f"{own}.1", f"{own}.2")) if has_two_hosts else own)
         )
         is_early = not victim.startswith(own) and rng.random() < 0.4
         lag_s = -LEAD_S if is_early else log_uniform(rng, LAG_MIN_MS, max(LAG_MIN_MS, 1000 * self._unit_s)) / 1000
-        kind, for_s = rng.choice(self._partners), rng.choice(PARTNER_LENGTHS) * self._unit_s
-        shape = "isolate" if KINDS[kind].shaped else ""
-        return Fault("", kind, round(change.at_s + lag_s, 3), round(for_s, 3), victim, shape)
+        fault_type, for_s = rng.choice(self._partners), rng.choice(PARTNER_LENGTHS) * self._unit_s
+        shape = "isolate" if FAULT_TYPES[fault_type].shaped else ""
+        return Fault("", fault_type, round(change.at_s + lag_s, 3), round(for_s, 3), victim, shape)

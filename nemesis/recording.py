@@ -5,7 +5,7 @@ The model.  A test names hosts, and waits for leaders.  A schedule can do neithe
 A host becomes the first of these that applies (`nemesis.target_lists` has the syntax):
 
 1.  `@f1`, if fault f1 hit it and is still in force;
-2.  `leader`, if it leads; with a lease, `acting` or `store-leader`;
+2.  `leader`, if it leads; with a lease, `working` or `store-leader`;
 3.  `follower preferring @f1`, if f1 was the last fault to single it out.  That server may lead in a repeat;
 4.  `follower`, except the servers that rules 1 and 3 know.
 
@@ -17,7 +17,7 @@ start, `until` for a stop.  So the conditions give a slower cluster its time, an
 
 Example: a test kills the leader, waits for the next one, and later pauses the third server.
 
-    >>> recording = Recording(Schedule.storm_only(servers=3, seed=1))
+    >>> recording = Recording(Schedule.fault_phase_only(servers=3, seed=1))
     >>> view = ClusterView(("n1", "n2", "n3"), leader="n2")
     >>> kill = recording.resolve(Fault("f1", "kill", 0.0, 1.0, "n2"), view)
     >>> recording.start(kill.fault, 1.0, kill.targets)
@@ -34,10 +34,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault, ResolvedFault, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.target_lists import Reference, Term
-from onethrone.nemesis.targets import ACTING, SPARE, STORE, STORE_LEADER, WAITING, ClusterView
+from onethrone.nemesis.targets import SPARE, STORE, STORE_LEADER, WAITING, WORKING, ClusterView
 
 STEP_S = 0.001
 """The least time between two steps, so that a repeat keeps their order."""
@@ -67,7 +67,7 @@ class Recording:
         shape, hosts = _without_chance(resolved, view)
         if not hosts:
             return resolved
-        if resolved.kind.changes_members:  # a replacement finds its second host by itself
+        if resolved.fault_type.changes_members:  # a replacement finds its second host by itself
             targets = target_lists.join(self._terms(hosts[:1], view))
             return replace(resolved, fault=replace(request, targets=targets), reason=targets)
         terms = dict(zip(hosts, self._terms(hosts, view), strict=True))
@@ -82,7 +82,7 @@ class Recording:
         self._phases_s.clear()
         self._in_force[fault.id] = () if fault.targets in _WHOLE_ROLES else tuple(hosts)
         terms = target_lists.parse(fault.targets)
-        if KINDS[fault.kind].changes_members:
+        if FAULT_TYPES[fault.type].changes_members:
             self._known |= {host: _reference(fault.id, hosts, host) for host in hosts}
         elif len(terms) == len(hosts):
             for host, term in zip(hosts, terms, strict=True):
@@ -140,7 +140,7 @@ class Recording:
             for fault_id, servers in reversed(self._in_force.items())
             for host in servers
         }
-        roles = {view.leader: STORE_LEADER, view.holder: ACTING} if view.candidates else {view.leader: "leader"}
+        roles = {view.leader: STORE_LEADER, view.holder: WORKING} if view.candidates else {view.leader: "leader"}
         earlier = {host: str(reference) for host, reference in self._known.items() if host not in roles}
         outside = {host: earlier.get(host, target_lists.name_of(host)) for host in hosts if host not in view.servers}
         names = roles | outside | dict.fromkeys(view.spares[:1], SPARE) | held
@@ -155,7 +155,7 @@ def _group(hosts: set[str], view: ClusterView) -> str:
     """The word for exactly these servers; "" if there is none."""
     servers, candidates = set(view.servers), set(view.candidates)
     followers = candidates - {view.holder} if candidates else servers - {view.leader}
-    stores = set(view.deciders) or servers - candidates
+    stores = set(view.coordinators) or servers - candidates
     groups = {"all": servers, "candidates": candidates, STORE: stores, "followers": followers}
     return next((word for word, members in groups.items() if members == hosts), "")
 
@@ -167,7 +167,10 @@ def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: Clust
     elif host in view.observers:
         word, peers = "observer", set(view.observers)
     else:
-        word, peers = "voter" if view.candidates else "follower", set(view.servers if view.deciders else view.voters)
+        word, peers = (
+            "voter" if view.candidates else "follower",
+            set(view.servers if view.coordinators else view.voters),
+        )
     excluded = [STORE_LEADER] if word == "voter" and view.leader else []
     others = held if host in earlier else earlier | held
     excluded += sorted(name for peer, name in others.items() if peer in peers)
@@ -179,7 +182,7 @@ def _without_chance(resolved: ResolvedFault, view: ClusterView) -> tuple[str, tu
     shape, grudge, targets = resolved.fault.shape, resolved.grudge, resolved.targets
     if shape == "bridge" and grudge:
         return shape, tuple(
-            host for host in dict.fromkeys((*targets, *view.servers, *view.deciders)) if host not in grudge
+            host for host in dict.fromkeys((*targets, *view.servers, *view.coordinators)) if host not in grudge
         )[:1]
     if shape == "halves" and grudge:
         return "split", tuple(sorted(grudge.values(), key=len)[0])

@@ -2,7 +2,7 @@
 
 The model.  A bug in consensus needs three or four events in the right order, on the right servers.  Faults at random
 times rarely give that, so each known shape is a function here.  It draws its own details, and so differs each time.
-`nemesis.script` has the language, and `nemesis.storm` makes a schedule of many scenarios.
+`nemesis.script` has the language, and `nemesis.generator` makes a schedule of many scenarios.
 
 The rules:
 
@@ -30,23 +30,23 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.nemesis import templates
-from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
+from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES
+from onethrone.nemesis.fault_types.interface import Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.fault_types.members import VIA
+from onethrone.nemesis.faults import FAULT_TYPES, WHEN_BOUNDS
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
-from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, When, log_uniform
-from onethrone.nemesis.kinds.members import VIA
 from onethrone.nemesis.limits import Limits, within
-from onethrone.nemesis.member_rounds import ADD, MEMBER_KINDS, REMOVE
-from onethrone.nemesis.name_rounds import NAME_KINDS
+from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, REMOVE
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import (
     CRASH,
-    CUT,
     DELAY,
     DETECTED,
     ELECTED,
     GAP,
     LOAD,
     LOOKING,
+    PARTITION,
     QUIET,
     VOTED,
     Context,
@@ -68,14 +68,14 @@ REACTION_S = 0.04
 TRIP_MAX_S = 0.2
 """The longest delay under which servers must connect.  Their handshakes have deadlines that need not scale."""
 STEP_DOWN = ("step-down",)
-SILENT_CUT = ("partition", "refuse")
+SILENT_PARTITION = ("partition", "refuse")
 """A refusal would end a request at once."""
-CUT_S = 0.2
+PARTITION_SETUP_S = 0.2
 """Seconds after which a cut is in force on busy hosts."""
-DRAWS_MAX = 5
+ATTEMPTS_MAX = 5
 """Maximum number of draws of a scenario's details, until it keeps to `max_down`."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
-LONG_CUT_S = (27.0, 33.0)
+LONG_PARTITION_S = (27.0, 33.0)
 """TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
 
 
@@ -93,21 +93,30 @@ class Sign(enum.Enum):
     RECOVERING = "a fault struck before a restarted server had rejoined"
     HANDOVER = "a leader was asked to step down, and a fault struck before its successor led"
     SNAPSHOT = "a server installed a snapshot"
-    LONG_CUT = "a server was cut off until TCP had backed off"
-    WHOLE_BOUND = "a fault lasted for a whole bound"
-    WRONG_NAME = "a server moved, or looked up a wrong name"
+    LONG_PARTITION = "a server was cut off until TCP had backed off"
+    WHOLE_DEADLINE = "a fault lasted for a whole bound"
+    DNS_FAULT = "a server moved, or looked up a wrong name"
     MEMBER_CHANGE = "a change of members took effect"
     OVERLAPPING_CHANGES = "a change of members was requested while another was undecided"
     CHANGE_AT_DEPOSED = "a change of members went to a cut-off leader"
-    DECIDER_LOST = "a replica took over while a decider was down or cut off"
-    DECIDERS_OUT = "most deciders were down, paused or cut off from the primary for long enough to be missed"
-    DECIDER_WITH_PRIMARY = "the primary was cut off from most deciders, and still reached one"
+    COORDINATOR_LOST = "a replica took over while a decider was down or cut off"
+    COORDINATORS_OUT = "most deciders were down, paused or cut off from the primary for long enough to be missed"
+    COORDINATOR_WITH_PRIMARY = "the primary was cut off from most deciders, and still reached one"
     LAGGING_REPLICA = "the primary died while a replica was cut off from its writes"
 
     @property
     def key(self) -> str:
         """Its name in a history, and in `checker.signs`."""
-        return self.name.lower().replace("_", "-")
+        return _KEYS_IN_HISTORY.get(self, self.name.lower().replace("_", "-"))
+
+
+_KEYS_IN_HISTORY = {
+    Sign.WHOLE_DEADLINE: "whole-bound",
+    Sign.COORDINATORS_OUT: "deciders-out",
+    Sign.COORDINATOR_WITH_PRIMARY: "decider-with-primary",
+    Sign.COORDINATOR_LOST: "decider-lost",
+}
+"""The signs that histories record under an older name."""
 
 
 class Among(enum.Flag):
@@ -145,14 +154,14 @@ class Scenario(NamedTuple):
         """Whether it is for this kind of cluster."""
         return (Among.VOTERS if context.primary is None else Among.REPLICAS) in self.among
 
-    def draw(self, script: Script) -> list[Fault]:
+    def generate(self, script: Script) -> list[Fault]:
         """Its faults, timed from its beginning.  Raises Impossible.
 
         A sequence is pointless without some of its steps, so it has to keep to `max_down` as a whole.
         """
         if not self.suits(script.context):
             raise Impossible(needs="servers that vote" if script.context.primary else "a primary with replicas")
-        for _ in range(DRAWS_MAX):
+        for _ in range(ATTEMPTS_MAX):
             script.begin()
             self.write(script)
             faults = script.finish()
@@ -163,7 +172,7 @@ class Scenario(NamedTuple):
     def why_not(self, context: Context) -> Impossible | None:
         """What it lacks in this cluster; None if it can be drawn."""
         try:
-            self.draw(Script(random.Random(0), context))
+            self.generate(Script(random.Random(0), context))
         except Impossible as lack:
             return lack
         return None
@@ -173,14 +182,14 @@ def _keeps_to_limit(faults: list[Fault], context: Context) -> bool:
     if context.max_down is None:
         return True
     end_s = max(fault.latest_s + (fault.for_s or 0) for fault in faults)
-    schedule = Schedule.storm_only(faults, servers=context.servers, end_s=end_s)
+    schedule = Schedule.fault_phase_only(faults, servers=context.servers, end_s=end_s)
     servers = [f"n{index + 1}" for index in range(context.servers)]
-    deciders = tuple(f"d{index + 1}" for index in range(_deciders(context)))
-    _, refused = within(schedule, Limits(context.max_down), servers, services=deciders, deciders=deciders)
+    coordinators = tuple(f"d{index + 1}" for index in range(_coordinators(context)))
+    _, refused = within(schedule, Limits(context.max_down), servers, services=coordinators, coordinators=coordinators)
     return not refused
 
 
-def _deciders(context: Context) -> int:
+def _coordinators(context: Context) -> int:
     return context.primary.apart if context.primary else 0
 
 
@@ -215,9 +224,9 @@ def random_faults(script: Script) -> None:
     if not (first := next(script.deposing, None) or next(script.others, None)):
         raise Impossible(CRASH)
     for_s = DETECTED * timeout_s + rng.uniform(0, min(1.0, timeout_s))
-    script.add(_drawn(script, first, for_s))
+    script.add(_pick_fault(script, first, for_s))
     for template in itertools.islice(script.others, rng.randint(4, 6)):
-        fault = _drawn(script, template, max(0.05, 0.7 * for_s * rng.uniform(template.low, template.high)))
+        fault = _pick_fault(script, template, max(0.05, 0.7 * for_s * rng.uniform(template.low, template.high)))
         may_wait = fault.targets in ONE_SERVER and not fault.shape and script.context.events
         if may_wait and rng.random() < 0.3:
             script.add(replace(fault, targets=REPORTER, when=_any_event(script, for_s)))
@@ -232,7 +241,7 @@ def failover(script: Script) -> None:
     if not separating:
         raise Impossible(CRASH)
     for template in separating:
-        old = script.add(_drawn(script, template._replace(targets="leader")))
+        old = script.add(_pick_fault(script, template._replace(targets="leader")))
         script.converge()
         script.stop(old)
         script.converge()
@@ -248,7 +257,7 @@ def restart_in_election(script: Script) -> None:
     _slow_links(script, trip)
     rivals = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(rivals), BRIEF)
-    winner = _cut_off_winner(script, trip, 0)
+    winner = _isolate_winner(script, trip, 0)
     voters = script.start(_hard_crash(script), all_but(rivals, winner))
     script.stop(rivals)
     script.sleep(script.rng.uniform(BRIEF, 0.4))  # a head start, so that a rival times out first
@@ -289,7 +298,7 @@ def split_vote(script: Script) -> None:
 def slow_election(script: Script) -> None:
     """Votes take about as long as an election, so they arrive when their candidate has moved on."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.3, 0.5)))
-    script.hit(("pause", *CUT, *CRASH), "leader", 1.5)
+    script.hit(("pause", *PARTITION, *CRASH), "leader", 1.5)
     script.sleep(4)
 
 
@@ -315,13 +324,13 @@ def late_votes(script: Script) -> None:
 @scenario(Sign.HANDOVER)
 def interrupted_handover(script: Script) -> None:
     """Handovers get stuck at a follower that is cut off, their leader is deposed, and each server then leads again."""
-    lagging = script.start(SILENT_CUT, several(script.minority, "follower"))
+    lagging = script.start(SILENT_PARTITION, several(script.minority, "follower"))
     _write(script, "leader", 0.3, writers=2)
     _hand_over(script, script.minority)  # the system chooses the successor, so the lead may have to go round first
     for _ in range(4):  # an impatient operator
         script.hit(STEP_DOWN, "leader", script.rng.uniform(0.4, 0.6))
     script.hit(STEP_DOWN, "leader", script.rng.uniform(0, 0.3))
-    old = script.start(SILENT_CUT, "leader")
+    old = script.start(SILENT_PARTITION, "leader")
     script.stop(lagging)
     script.sleep(DETECTED)  # it returns while its requests still hang
     script.stop(old)
@@ -335,9 +344,9 @@ def interrupted_handover(script: Script) -> None:
 def uncommitted_tail(script: Script) -> None:
     """A cut-off leader collects a long tail, and returns when its successor, which wrote less, has died."""
     quiet = script.maybe(QUIET, "followers")
-    old = script.start(CUT, "leader")
+    old = script.start(PARTITION, "leader")
     load = script.maybe(LOAD, old, writers=WRITERS)
-    successor = script.on(ELECTED, CRASH + CUT, after=0.3)
+    successor = script.on(ELECTED, CRASH + PARTITION, after=0.3)
     others = script.maybe(("pause",), all_but(old, successor))  # so that the old leader stands first
     script.stop(load, old)
     script.sleep(script.rng.uniform(0.3, 1))
@@ -350,18 +359,20 @@ def leaders_in_a_row(script: Script) -> None:
     """Two leaders take turns, each cut off before it has replicated all of its tail: Figure 8 of the Raft paper."""
     trip = _trip(script)
     if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
-        script.start(CRASH + CUT, several(script.minority - 1, "follower"))
+        script.start(CRASH + PARTITION, several(script.minority - 1, "follower"))
     slow = _slow_links(script, trip)
-    leader = script.start(CUT, "leader")
+    leader = script.start(PARTITION, "leader")
     _write(script, leader, BRIEF)
     # A new leader needs up to three round trips to connect and find where a log differs, and only then sends its tail.
     for trips in (0, *(script.rng.uniform(3, 7) for _ in range(script.rng.choice((1, 1, 2))))):
-        successor = _cut_off_winner(script, trip, trips)
+        successor = _isolate_winner(script, trip, trips)
         script.stop(leader)
         leader = successor
     script.converge()
     script.stop(slow)
-    script.start(CRASH + CUT, f"follower except {leader}")  # no write commits until the loser has dropped its tail
+    script.start(
+        CRASH + PARTITION, f"follower except {leader}"
+    )  # no write commits until the loser has dropped its tail
     script.stop(leader)
     script.sleep(1)
     script.converge()
@@ -370,7 +381,7 @@ def leaders_in_a_row(script: Script) -> None:
 @scenario(Sign.ABSENTEE_LED)
 def lagging_leader(script: Script) -> None:
     """A follower falls behind, and has to lead as soon as it has caught up."""
-    lagging = script.start([*script.any_of("kill", "pause", "refuse"), *CUT, *CRASH], "follower")
+    lagging = script.start([*script.any_of("kill", "pause", "refuse"), *PARTITION, *CRASH], "follower")
     _write(script, "leader", 0.4)
     script.stop(lagging)
     script.converge()
@@ -380,7 +391,7 @@ def lagging_leader(script: Script) -> None:
 @scenario(Sign.TAIL, Sign.ABSENTEE_LED)
 def leads_again(script: Script) -> None:
     """A leader replicates a tail to a minority, loses it, and leads again before the log has grown back."""
-    old = script.start(CUT, _leader_and(script.minority - 1, "follower"), "split")
+    old = script.start(PARTITION, _leader_and(script.minority - 1, "follower"), "split")
     _write(script, f"{old}.1", BRIEF)
     quiet = script.maybe(QUIET, all_but(old))
     script.sleep(3)  # until the writes have timed out, so that nobody passes them on to the new leader
@@ -395,7 +406,9 @@ def snapshot(script: Script) -> None:
     writes = max(100, round(1.2 * script.context.snapshot_writes) or 200)
     if writes > 20 * WRITES_PER_S:
         raise Impossible(needs="a lower threshold for snapshots")
-    behind = script.start([*script.any_of("kill", "refuse"), *CRASH, *CUT], script.rng.choice(("follower", "leader")))
+    behind = script.start(
+        [*script.any_of("kill", "refuse"), *CRASH, *PARTITION], script.rng.choice(("follower", "leader"))
+    )
     script.converge()
     load = script.start(LOAD, "leader", writers=4, writes=writes)  # on a busy machine, more would only time out
     script.sleep(seconds=1 + min(writes / BUSY_WRITES_PER_S, 6 + writes / WRITES_PER_S))
@@ -418,18 +431,18 @@ def dead_primary(script: Script) -> None:
     script.converge()
 
 
-@scenario(Sign.DECIDERS_OUT, among=Among.REPLICAS)
-def primary_loses_deciders(script: Script) -> None:
+@scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
+def primary_loses_coordinators(script: Script) -> None:
     """The primary is cut off from the store or the Sentinels, and still reaches its replicas and its clients."""
-    _require_deciders(script, 1)
-    script.start(SILENT_CUT, "leader", FROM_STORE)
+    _require_coordinators(script, 1)
+    script.start(SILENT_PARTITION, "leader", FROM_STORE)
     _outlast_failover(script)
 
 
-@scenario(Sign.DECIDERS_OUT, among=Among.REPLICAS)
-def deciders_down(script: Script) -> None:
+@scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
+def coordinators_down(script: Script) -> None:
     """Most servers of the store, or most Sentinels, are down or paused for longer than it takes to miss them."""
-    _require_deciders(script, 1)
+    _require_coordinators(script, 1)
     script.hit([*script.any_of("kill", "pause"), *CRASH], "majority", DETECTED)
 
 
@@ -442,33 +455,33 @@ def frozen_agent(script: Script) -> None:
     _outlast_failover(script)
 
 
-@scenario(Sign.DECIDER_LOST, among=Among.REPLICAS)
-def failover_without_decider(script: Script) -> None:
+@scenario(Sign.COORDINATOR_LOST, among=Among.REPLICAS)
+def failover_without_coordinator(script: Script) -> None:
     """A minority of the deciders is down or cut off, and the others have to replace a dead primary."""
-    _require_deciders(script, 3)
+    _require_coordinators(script, 3)
     script.start([*script.any_of("kill", "pause", "partition"), *CRASH], "minority")
     script.sleep(script.rng.uniform(0, 0.5))
     script.start(CRASH, "leader")
     script.converge()
 
 
-@scenario(Sign.DECIDER_WITH_PRIMARY, among=Among.REPLICAS)
-def decider_beside_primary(script: Script) -> None:
+@scenario(Sign.COORDINATOR_WITH_PRIMARY, among=Among.REPLICAS)
+def coordinator_beside_primary(script: Script) -> None:
     """A partition leaves the primary with a minority of the deciders, which still see it alive."""
-    _require_deciders(script, 3)
-    script.start(SILENT_CUT, "leader, minority", "split")
+    _require_coordinators(script, 3)
+    script.start(SILENT_PARTITION, "leader, minority", "split")
     _outlast_failover(script)
 
 
 @scenario(Sign.LAGGING_REPLICA, among=Among.REPLICAS)
 def lagging_replica(script: Script) -> None:
     """Replication stops while the primary takes writes, and the primary then dies with its host."""
-    cut = script.start(CUT, script.rng.choice(("follower", "followers")), FROM_PEERS)
+    partition = script.start(PARTITION, script.rng.choice(("follower", "followers")), FROM_PEERS)
     script.maybe(LOAD, "leader", writers=1, writes=200)
     script.sleep(script.rng.uniform(0.1, 0.4))
     script.start(("host-kill", *CRASH), "leader")  # its kernel would deliver what a killed server has left to send
-    script.sleep(seconds=CUT_S)
-    script.stop(cut)
+    script.sleep(seconds=PARTITION_SETUP_S)
+    script.stop(partition)
     script.sleep(DETECTED)  # no failover may be due, so the wait would end before the deciders have missed the primary
     script.converge()
 
@@ -476,7 +489,7 @@ def lagging_replica(script: Script) -> None:
 @scenario(Sign.FAILOVER, among=Among.REPLICAS)
 def returning_primary(script: Script) -> None:
     """A primary is paused or cut off until it is replaced, and returns just as its successor dies."""
-    old = script.start([*script.any_of("pause", "partition"), *CUT], "leader")
+    old = script.start([*script.any_of("pause", "partition"), *PARTITION], "leader")
     script.converge()
     script.maybe(LOAD, f"leader except {old}", writers=1, writes=30)
     script.sleep(BRIEF)
@@ -485,8 +498,8 @@ def returning_primary(script: Script) -> None:
     script.sleep(DETECTED)
 
 
-def _require_deciders(script: Script, count: int) -> None:
-    if _deciders(script.context) < count:
+def _require_coordinators(script: Script, count: int) -> None:
+    if _coordinators(script.context) < count:
         raise Impossible(needs=f"{count} or more deciders on hosts of their own")
 
 
@@ -535,21 +548,21 @@ def crash_in_recovery(script: Script) -> None:
 # ---- faults that last ------------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.LONG_CUT, lasts_long=True, among=Among.ANY)
-def long_cut(script: Script) -> None:
+@scenario(Sign.LONG_PARTITION, lasts_long=True, among=Among.ANY)
+def long_partition(script: Script) -> None:
     """A silent cut lasts until TCP and the servers' retries have backed off, also in a fast run."""
     targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
     script.start(("partition",), targets, shape)
-    script.sleep(seconds=max(script.rng.uniform(*LONG_CUT_S), 3 * script.context.detect_s))
+    script.sleep(seconds=max(script.rng.uniform(*LONG_PARTITION_S), 3 * script.context.detect_s))
 
 
-@scenario(Sign.WHOLE_BOUND, lasts_long=True, among=Among.ANY)
+@scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.ANY)
 def gray_failure(script: Script) -> None:
     """One server or link half works for longer than the bound, beside a healthy majority."""
     gray = [template for template in templates.others() if _is_gray(template)]
-    if not (template := next(templates.pool(script.rng, gray, script.context.independent_kinds), None)):
+    if not (template := next(templates.pool(script.rng, gray, script.context.independent_fault_types), None)):
         raise Impossible(("partition",))
-    script.add(_drawn(script, template))
+    script.add(_pick_fault(script, template))
     script.sleep(seconds=script.context.recovery_s)
     script.converge()
 
@@ -557,46 +570,46 @@ def gray_failure(script: Script) -> None:
 # ---- names, members and data -----------------------------------------------------------------------------------------
 
 
-@scenario(Sign.WRONG_NAME, introduces=NAME_KINDS, among=Among.ANY)
-def wrong_name(script: Script) -> None:
+@scenario(Sign.DNS_FAULT, introduces=DNS_FAULT_TYPES, among=Among.ANY)
+def dns_fault(script: Script) -> None:
     """A name is wrong, or a server has moved, just when its peers have to connect again."""
     if not (faults := script.names.next()):
-        raise Impossible(NAME_KINDS)
+        raise Impossible(DNS_FAULT_TYPES)
     for fault in faults:
         script.add(templates.sized(fault, script.context.detect_s))
 
 
-@scenario(Sign.MEMBER_CHANGE, introduces=MEMBER_KINDS)
+@scenario(Sign.MEMBER_CHANGE, introduces=MEMBERSHIP_FAULT_TYPES)
 def member_change(script: Script) -> None:
     """A server joins or leaves while a fault strikes. An even number of voters is then split in half."""
     if not (faults := script.members.next()):
-        raise Impossible(MEMBER_KINDS)
+        raise Impossible(MEMBERSHIP_FAULT_TYPES)
     for fault in faults:
         script.add(fault)
     half, is_odd = divmod(script.members.voters, 2)
-    if script.available(CUT) and not is_odd:
+    if script.available(PARTITION) and not is_odd:
         script.sleep(seconds=max(fault.at_s + (fault.for_s or 0) for fault in faults))
         script.converge()
-        script.start(CUT, _leader_and(half - 1, "follower"), "split")
+        script.start(PARTITION, _leader_and(half - 1, "follower"), "split")
         _write(script, "all", 3, writers=1)
 
 
-@scenario(Sign.CHANGE_AT_DEPOSED, introduces=MEMBER_KINDS)
+@scenario(Sign.CHANGE_AT_DEPOSED, introduces=MEMBERSHIP_FAULT_TYPES)
 def change_at_deposed_leader(script: Script) -> None:
     """A cut-off leader is asked to change the members, while or after the others replace it."""
-    old = _cut_off_leader(script)
+    old = _isolate_leader(script)
     script.sleep(script.rng.choice((0, script.rng.uniform(0, DETECTED))))
     if not (change := script.members.change()):
-        raise Impossible(MEMBER_KINDS)
+        raise Impossible(MEMBERSHIP_FAULT_TYPES)
     script.add(replace(change, params=change.params | {VIA: f"{old}.1"}))
     _write(script, "all", 2, writers=1)
 
 
-@scenario(Sign.OVERLAPPING_CHANGES, introduces=MEMBER_KINDS)
+@scenario(Sign.OVERLAPPING_CHANGES, introduces=MEMBERSHIP_FAULT_TYPES)
 def overlapping_changes(script: Script) -> None:
     """A cut-off leader is asked for two removals at once, which together would make its side a majority."""
     changes, left = script.context.changes, script.members.voters - 2
-    old = _cut_off_leader(script)
+    old = _isolate_leader(script)
     removals = [script.start((REMOVE,), f"voter except {old}", via=f"{old}.1", min_voters=left) for _ in range(2)]
     _write(script, "all", 3, writers=1)
     script.stop(old)
@@ -608,12 +621,12 @@ def overlapping_changes(script: Script) -> None:
         raise Impossible(needs="two spare hosts")
 
 
-@scenario(introduces=tuple(name for name, kind in KINDS.items() if kind.alone), among=Among.ANY)
+@scenario(introduces=tuple(name for name, fault_type in FAULT_TYPES.items() if fault_type.alone), among=Among.ANY)
 def damaged_data(script: Script) -> None:
     """One server loses or damages its data, always the same one, so that the others keep a quorum with theirs."""
     if not (template := next(script.damaging, None)):
         raise Impossible(SCENARIOS["damaged-data"].introduces)
-    script.add(_drawn(script, template, DETECTED * script.context.timeout_s))
+    script.add(_pick_fault(script, template, DETECTED * script.context.timeout_s))
 
 
 # ---- steps that scenarios share --------------------------------------------------------------------------------------
@@ -622,11 +635,11 @@ def damaged_data(script: Script) -> None:
 def _make_leader(script: Script, server: str) -> None:
     """Leaves a bare majority in which only this server has the latest writes, and does not know that they committed."""
     # Servers that are cut off would raise their terms, and then spoil one election after another.
-    behind = script.start(CRASH + CUT, several(script.minority, f"follower except {server}"), "split")
+    behind = script.start(CRASH + PARTITION, several(script.minority, f"follower except {server}"), "split")
     slow = _slow_links(script, _trip(script))
     load = script.maybe(LOAD, "leader", writers=1)
     script.sleep(0.5)
-    script.start(CUT + CRASH, all_but(server, behind))
+    script.start(PARTITION + CRASH, all_but(server, behind))
     script.sleep(0.5)  # a head start
     script.stop(load, behind)
     script.sleep(1)
@@ -642,15 +655,15 @@ def _hand_over(script: Script, times: int) -> None:
         script.stop(request)
 
 
-def _cut_off_leader(script: Script) -> str:
+def _isolate_leader(script: Script) -> str:
     """Cuts the leader off with the largest minority of the current voters, once the system accepts changes again."""
     script.sleep(seconds=script.context.changes.settle_s)
-    side = script.start(SILENT_CUT, _leader_and((script.members.voters - 3) // 2, "follower"), "split")
-    script.sleep(seconds=CUT_S)
+    side = script.start(SILENT_PARTITION, _leader_and((script.members.voters - 3) // 2, "follower"), "split")
+    script.sleep(seconds=PARTITION_SETUP_S)
     return side
 
 
-def _cut_off_winner(script: Script, trip: float, trips: float) -> str:
+def _isolate_winner(script: Script, trip: float, trips: float) -> str:
     """Lets the next leader be heard for only so many trips of a message, and returns the reference of its cut.
 
     A cut needs every host, and may come too late.  So the voters crash first, which their own hosts can time exactly.
@@ -658,9 +671,9 @@ def _cut_off_winner(script: Script, trip: float, trips: float) -> str:
     if VOTED in script.context.events and script.available(CRASH) and script.available(DELAY):
         voters = script.on(VOTED, CRASH, after=(trips + 1) * trip)
         script.sleep(trip)  # until their last answers have reached the winner
-        winner = script.start(CUT + CRASH, "elected")
+        winner = script.start(PARTITION + CRASH, "elected")
     else:
-        voters, winner = "", script.on(ELECTED, CUT + CRASH, after=trips * trip)
+        voters, winner = "", script.on(ELECTED, PARTITION + CRASH, after=trips * trip)
     _write(script, winner, BRIEF, writers=1)
     script.stop(voters)
     return winner
@@ -694,7 +707,7 @@ def _leader_and(count: int, target: str) -> str:
     return ", ".join(["leader", *[target] * count])
 
 
-def _drawn(script: Script, template: FaultTemplate, for_s: float | None = None) -> Fault:
+def _pick_fault(script: Script, template: FaultTemplate, for_s: float | None = None) -> Fault:
     return templates.fault_of(script.rng, template, script.context.detect_s, for_s)
 
 
@@ -707,6 +720,6 @@ def _any_event(script: Script, within_s: float) -> When:
 
 
 def _is_gray(template: FaultTemplate) -> bool:
-    effect = KINDS[template.kind].effect
-    is_partial_cut = effect == "drops" and template.shape != "isolate"
-    return template.targets in ONE_SERVER and (is_partial_cut or effect in ("degraded", "disk", "cpu"))
+    effect = FAULT_TYPES[template.type].effect
+    is_partial_partition = effect == "drops" and template.shape != "isolate"
+    return template.targets in ONE_SERVER and (is_partial_partition or effect in ("degraded", "disk", "cpu"))

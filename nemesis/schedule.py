@@ -21,14 +21,14 @@ People write a schedule in a shorter form (`harness.plan.written_schedule`).  A 
 
     {"schema": 2, "seed": 7, "servers": 5, "duration_s": 60.0, "calm_s": 3.0, "majority_at_s": 36.0,
      "everyone_at_s": 48.0, "faults": [
-      {"id": "f1", "kind": "kill", "at_s": 3.2, "for_s": 2.5, "targets": "leader"}
+      {"id": "f1", "type": "kill", "at_s": 3.2, "for_s": 2.5, "targets": "leader"}
      ]}
 
 Files call `warm_up_s` `calm_s`, and `full_recovery_at_s` `everyone_at_s`.
 A schedule with conditions is written as schema 3, so that earlier releases refuse it by name.
 Files of schema 1 (release 0.1) are read too: there the two times are called `core_at_s` and `all_at_s`.
 
-How a storm is drawn is in `nemesis.storm`, and for a lease in `nemesis.lease_storm`.
+How a storm is drawn is in `nemesis.generator`, and for a lease in `nemesis.lease_generator`.
 """
 
 from __future__ import annotations
@@ -43,14 +43,15 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis import SEED_MAX, possible_changes, target_lists
-from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault
+from onethrone import _old_files
+from onethrone.nemesis import SEED_MAX, membership_validation, target_lists
+from onethrone.nemesis.fault_types.data import COPY_AT
+from onethrone.nemesis.fault_types.interface import ENDLESS_S
+from onethrone.nemesis.fault_types.members import ReplaceMember, spares_needed
+from onethrone.nemesis.fault_types.new_address import LATE_S
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, WHEN_BOUNDS, Fault
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
-from onethrone.nemesis.kinds.data import COPY_AT
-from onethrone.nemesis.kinds.interface import ENDLESS_S
-from onethrone.nemesis.kinds.members import ReplaceMember, spares_needed
-from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, STORE_LEADER, STORE_TARGETS, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
@@ -165,7 +166,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         )
 
     @classmethod
-    def storm_only(cls, faults: Iterable[Fault] = (), *, servers: int, end_s: float = 0.0, seed: int = 0) -> Schedule:
+    def fault_phase_only(
+        cls, faults: Iterable[Fault] = (), *, servers: int, end_s: float = 0.0, seed: int = 0
+    ) -> Schedule:
         """A schedule without a warm-up and recovery phases: these faults at their own times, and the end at `end_s`."""
         return cls(
             seed=seed,
@@ -198,7 +201,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """The schedule with only these of its faults.
 
         The wait before one that is left out passes to the next, and its targets to the faults that refer to it.
-        Faults that need a change of membership are left out with it (`nemesis.possible_changes`).
+        Faults that need a change of membership are left out with it (`nemesis.membership_validation`).
         """
         ids = self._possible({fault.id for fault in faults})
         kept: list[Fault] = []
@@ -216,13 +219,13 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def _possible(self, ids: set[str]) -> set[str]:
         """Those of these faults that are as possible without the others as with them."""
-        if not any(KINDS[fault.kind].changes_members for fault in self.faults if fault.id not in ids):
+        if not any(FAULT_TYPES[fault.type].changes_members for fault in self.faults if fault.id not in ids):
             return ids
-        voters = possible_changes.voters_to_keep(self.faults, self.servers)
+        voters = membership_validation.voters_to_keep(self.faults, self.servers)
         kept = [fault for fault in with_heirs(self.faults, ids) if fault.id in ids]
-        lost = possible_changes.lost_with(self.faults, ids) or (
-            possible_changes.impossible(kept, self.servers, voters_min=voters).keys()
-            - possible_changes.impossible(self.faults, self.servers).keys()
+        lost = membership_validation.lost_with(self.faults, ids) or (
+            membership_validation.impossible(kept, self.servers, voters_min=voters).keys()
+            - membership_validation.impossible(self.faults, self.servers).keys()
         )
         return self._possible(ids - lost) if lost else ids
 
@@ -249,18 +252,20 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             **{name: round(getattr(self, name) * scale, 9) for name in times},
         )
 
-    def missing_roles(self, stores: int, candidates: int, deciders: int = 0, are_store: bool = True) -> list[Mistake]:
+    def missing_roles(
+        self, stores: int, candidates: int, coordinators: int = 0, are_store: bool = True
+    ) -> list[Mistake]:
         """A mistake for each target or shape that needs a store, candidates or deciders, where there are none."""
         found = []
         for fault in self.faults:
             for key, word in (*(("targets", name) for name in _names(fault)), ("shape", fault.shape)):
-                if deciders and not are_store and word == STORE_LEADER:
+                if coordinators and not are_store and word == STORE_LEADER:
                     message = f"{word} needs a store, and Sentinels have no standing leader; use sentinel, or a name"
                     found.append(Mistake(fault.id, key, message))
                 elif not candidates and word in LEASE_TARGETS:
                     message = f"{word} needs candidates for a lease, and this system has none"
                     found.append(Mistake(fault.id, key, message))
-                elif not (candidates or deciders) and (word == FROM_STORE or word in STORE_TARGETS):
+                elif not (candidates or coordinators) and (word == FROM_STORE or word in STORE_TARGETS):
                     message = f"{word} needs a store or Sentinels that decide who leads, and this run has none"
                     found.append(Mistake(fault.id, key, message))
                 elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
@@ -290,14 +295,14 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def steps(self) -> list[Step]:
         """Every start and stop of every part, in the order of their times; at one time stops come first."""
-        parts = [part for fault in self.faults for part in KINDS[fault.kind].parts(fault, self.servers)]
+        parts = [part for fault in self.faults for part in FAULT_TYPES[fault.type].parts(fault, self.servers)]
         starts = [Step(part.at_s, "start", part) for part in parts]
         stops = [Step(self.end_s(part), "stop", part) for part in parts]
         return sorted(stops + starts, key=lambda step: step.at_s)
 
     def faults_by_part(self) -> dict[str, Fault]:
-        """For each id that a history of this schedule may name, the fault that it is a part of (`Kind.parts`)."""
-        return {part.id: fault for fault in self.faults for part in KINDS[fault.kind].parts(fault, self.servers)}
+        """For each id that a history of this schedule may name, the fault that it is a part of (`FaultType.parts`)."""
+        return {part.id: fault for fault in self.faults for part in FAULT_TYPES[fault.type].parts(fault, self.servers)}
 
     def phases(self) -> list[tuple[float, str]]:
         """When each phase begins: (seconds, name)."""
@@ -309,10 +314,10 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             (self.duration_s, "end"),
         ]
 
-    def hosts_exposed(self, kind: str, view: ClusterView) -> set[str]:
+    def hosts_exposed(self, fault_type: str, view: ClusterView) -> set[str]:
         """The hosts that its faults of this kind may hit, whoever leads."""
-        targets = {fault.targets for fault in self.faults if fault.kind == kind}
-        if targets and KINDS[kind].shaped:
+        targets = {fault.targets for fault in self.faults if fault.type == fault_type}
+        if targets and FAULT_TYPES[fault_type].shaped:
             return set(view.hosts)
         if any("@" in target for target in targets):
             aimed: dict[str, tuple[str, ...]] = {}
@@ -328,14 +333,16 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         `view` has the roles of these hosts; by default all are members.
         """
         refusals = []
-        for kind in dict.fromkeys(fault.kind for fault in self.faults):
-            exposed = self.hosts_exposed(kind, view or ClusterView(tuple(capabilities)))
+        for fault_type in dict.fromkeys(fault.type for fault in self.faults):
+            exposed = self.hosts_exposed(fault_type, view or ClusterView(tuple(capabilities)))
             hosts: dict[str, list[str]] = {}
             for host, capable in capabilities.items():
-                if (reason := KINDS[kind].why_not(capable)) and host in exposed:
+                if (reason := FAULT_TYPES[fault_type].why_not(capable)) and host in exposed:
                     hosts.setdefault(reason, []).append(host)
-            ids = ", ".join(fault.id for fault in self.faults if fault.kind == kind)
-            refusals += [f"{', '.join(names)} cannot do {kind} ({ids}): {reason}" for reason, names in hosts.items()]
+            ids = ", ".join(fault.id for fault in self.faults if fault.type == fault_type)
+            refusals += [
+                f"{', '.join(names)} cannot do {fault_type} ({ids}): {reason}" for reason, names in hosts.items()
+            ]
         return refusals
 
     def to_json(self) -> str:
@@ -360,7 +367,7 @@ def _names(fault: Fault) -> list[str]:
 
 
 def _target_params(fault: Fault) -> dict[str, str]:
-    name = KINDS[fault.kind].target_param if fault.kind in KINDS else ""
+    name = FAULT_TYPES[fault.type].target_param if fault.type in FAULT_TYPES else ""
     return {name: fault.params[name]} if isinstance(fault.params.get(name), str) else {}
 
 
@@ -381,7 +388,7 @@ def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
 
 def with_scaled_params(fault: Fault, scale: float) -> Fault:
     """The fault with its parameters in milliseconds multiplied, as far as their ranges allow."""
-    bounds = KINDS[fault.kind].params
+    bounds = FAULT_TYPES[fault.type].params
     times_ms = {
         name: round(max(bounds[name].low, min(bounds[name].high, value * scale)))
         for name, value in fault.params.items()
@@ -443,8 +450,10 @@ def decode(text: bytes | str, where: str) -> dict[str, Any]:
 def parse(text: bytes | str, where: str = "schedule") -> Schedule:
     """The schedule of a saved file's text; `where` names it in errors.  Raises ScheduleError at the first mistake."""
     try:
-        schedule = msgspec.convert(decode(text, where), Schedule)
-    except msgspec.ValidationError as error:
+        document = decode(text, where)
+        _old_files.upgrade(document, "schedule")
+        schedule = msgspec.convert(document, Schedule)
+    except (msgspec.ValidationError, _old_files.BothNames) as error:
         raise ScheduleError(f"{where}: {error}") from None
     except UnicodeEncodeError:
         raise ScheduleError(f"{where}: a text in it has half of a character, such as \\ud800 alone") from None
@@ -501,10 +510,10 @@ def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
         return f"no fault {reference.fault} starts before it"
     if not earlier.targets:
         return f"{earlier.id} has no targets"
-    if len(KINDS[earlier.kind].parts(earlier, 3)) > 1:
+    if len(FAULT_TYPES[earlier.type].parts(earlier, 3)) > 1:
         return f"{earlier.id} is several faults in a row, which hit different servers"
     terms = target_lists.parse(earlier.targets)
-    terms *= 2 if earlier.kind == ReplaceMember.name and ReplaceMember().takes_spare(earlier) else 1
+    terms *= 2 if earlier.type == ReplaceMember.name and ReplaceMember().takes_spare(earlier) else 1
     if reference.position > len(terms) and target_lists.one_each(terms) and "@" not in earlier.targets:
         return f"{earlier.id} is aimed only at {earlier.targets}"
     return ""

@@ -27,12 +27,12 @@ simulated world, and both write the same history.  The rules:
 8.  A fault that would exceed the limits (`nemesis.limits`) is not sent.  Its servers were not known any earlier.
 9.  While a stop has failed (`undo_failures`), no fault starts.  After the last try, that holds for the rest of the run.
 
-A fault may have one more step between the two, a `change` (`Kind.change`).  It is tried once, and the stop waits for
-its answers.
+A fault may have one more step between the two, a `change` (`FaultType.change`).  It is tried once, and the stop waits
+for its answers.
 
-The start of a fault that changes the members is a whole procedure (`nemesis.kinds.members`).  One that cannot overlap
-those before it waits for its turn (`AwaitTurn`), and is resolved only then.  Without a length, it stops as soon as its
-procedure is over.
+The start of a fault that changes the members is a whole procedure (`nemesis.fault_types.members`).  One that cannot
+overlap those before it waits for its turn (`AwaitTurn`), and is resolved only then.  Without a length, it stops as soon
+as its procedure is over.
 
 A server that two faults hold is released when the last of them is over; the hosts ensure that.
 
@@ -49,7 +49,7 @@ a host does not answer, the fault may have started at any time since it was arme
 Example: the only host of a kill answers, and the fault is in force:
 
     >>> from onethrone.nemesis.schedule import Schedule
-    >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="leader")
+    >>> kill = Fault(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="leader")
     >>> schedule = Schedule(
     ...     seed=1, servers=3, faults=(kill,), warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, duration_s=9.0
     ... )
@@ -72,10 +72,10 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault, resolve
+from onethrone.nemesis.fault_types.backends import MEMBERS, STEP_DOWN
+from onethrone.nemesis.fault_types.members import overlaps
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import MEMBERS, STEP_DOWN
-from onethrone.nemesis.kinds.members import overlaps
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
@@ -160,7 +160,7 @@ class UndoFailure(NamedTuple):
 
     @property
     def message(self) -> str:
-        return f"{self.fault.id} {self.fault.kind} could not be undone on {self.host}: {self.error}"
+        return f"{self.fault.id} {self.fault.type} could not be undone on {self.host}: {self.error}"
 
 
 class StopAfter(NamedTuple):
@@ -255,7 +255,9 @@ class NemesisScheduler:
     @property
     def only_changes_members(self) -> bool:
         """Whether a procedure runs or waits, and no other fault may keep it from succeeding."""
-        return self.changes_members and all(active.resolved.kind.changes_members for active in self._active.values())
+        return self.changes_members and all(
+            active.resolved.fault_type.changes_members for active in self._active.values()
+        )
 
     @property
     def has_overdue_trigger(self) -> bool:
@@ -274,7 +276,7 @@ class NemesisScheduler:
             fault_id
             for fault_id, active in self._active.items()
             if (active.stop_pending or not active.in_force)
-            and not {STEP_DOWN, MEMBERS}.intersection(active.resolved.kind.backends)
+            and not {STEP_DOWN, MEMBERS}.intersection(active.resolved.fault_type.backends)
         }
 
     def is_armed(self, fault_id: str) -> bool:
@@ -373,7 +375,7 @@ class NemesisScheduler:
         if active is None or active.stopping:
             return []
         active.changing, resolved = True, active.resolved
-        invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(CHANGE), None, resolved)
+        invoke = RecordOp("nemesis", "invoke", resolved.fault.type, resolved.value(CHANGE), None, resolved)
         return [invoke, Dispatch(resolved, CHANGE)]
 
     def undo_all(self) -> Commands:
@@ -416,9 +418,11 @@ class NemesisScheduler:
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
-        self_started &= not (KINDS[fault.kind].moves or KINDS[fault.kind].changes_members or KINDS[fault.kind].is_load)
+        self_started &= not (
+            FAULT_TYPES[fault.type].moves or FAULT_TYPES[fault.type].changes_members or FAULT_TYPES[fault.type].is_load
+        )
         # Two hosts that each cut their own links would spoil all that waits for this fault.
-        self_started &= not (KINDS[fault.kind].shaped and fault.when.blocks)
+        self_started &= not (FAULT_TYPES[fault.type].shaped and fault.when.blocks)
         arm = self._armed[fault.id] = Arm(
             fault,
             {
@@ -433,7 +437,7 @@ class NemesisScheduler:
         active = self._activate(resolved, (first, answers[first].due))
         active.self_started = answers
         invoke = self._start_op("invoke", active, at=answers[first].began)
-        if not resolved.kind.shaped and answers.keys() >= set(resolved.acting):
+        if not resolved.fault_type.shaped and answers.keys() >= set(resolved.acting):
             took_ns = max(answer.done for answer in answers.values()) - answers[first].began
             return [invoke, *self._on_start_answers(active, answers, took_ns / 1e6)]
         if len(answers) == 1:
@@ -443,7 +447,7 @@ class NemesisScheduler:
 
     def _start(self, fault: Fault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
         seen = view if event is None else msgspec.structs.replace(view, reporter=event[0])
-        if KINDS[fault.kind].changes_members:
+        if FAULT_TYPES[fault.type].changes_members:
             self._changes[fault.id] = fault
             if self.is_waiting(fault.id):
                 return [AwaitTurn(fault, event)]
@@ -468,9 +472,9 @@ class NemesisScheduler:
     def _activate(self, resolved: ResolvedFault, event: tuple[str, int] | None) -> _ActiveFault:
         fault = resolved.fault
         self._aimed[fault.id] = resolved.targets
-        if fault.for_s is None and resolved.kind.changes_members:
+        if fault.for_s is None and resolved.fault_type.changes_members:
             self._stop_due.add(fault.id)
-        elif fault.for_s is None and (resolved.effects or not resolved.kind.hides_server):
+        elif fault.for_s is None and (resolved.effects or not resolved.fault_type.hides_server):
             self._broken[fault.id] = resolved.targets or resolved.hosts
         active = self._active[fault.id] = _ActiveFault(resolved, event)
         active.stop_due = fault.id in self._stop_due
@@ -483,7 +487,7 @@ class NemesisScheduler:
         resolved, value = active.resolved, active.resolved.value(START)
         if active.event is not None and resolved.fault.when is not None:
             value["trigger"] = {"server": active.event[0], "event": resolved.fault.when.event}
-        return RecordOp("nemesis", type, resolved.fault.kind, value | fields, error, resolved, at)
+        return RecordOp("nemesis", type, resolved.fault.type, value | fields, error, resolved, at)
 
     def _on_start_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
         answers = {**active.self_started, **answers}
@@ -496,7 +500,7 @@ class NemesisScheduler:
                 "began": {host: began_ns for began_ns, _, host in began},
                 "in_place_ms": round(took_ms, 3),
             }
-            details |= resolved.kind.verified_fields(resolved.fault.params, details["evidence"])
+            details |= resolved.fault_type.verified_fields(resolved.fault.params, details["evidence"])
             if active.event is not None:
                 details["late_ms"] = round((max(answer.done for answer in answers.values()) - active.event[1]) / 1e6, 3)
             active.in_force = True
@@ -521,7 +525,7 @@ class NemesisScheduler:
     def _on_change_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer]) -> Commands:
         active.changing, resolved, error = False, active.resolved, _errors(answers)
         value = resolved.value(CHANGE) | {"evidence": {host: own.verified for host, own in answers.items() if own.ok}}
-        op = RecordOp("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)
+        op = RecordOp("nemesis", "info" if error else "ok", resolved.fault.type, value, error or None, resolved)
         return [op, *self._undo(active)] if active.stop_due else [op]
 
     def _stop(self, fault_id: str) -> Commands:
@@ -537,7 +541,7 @@ class NemesisScheduler:
         active.stopping = active.stop_pending = True
         active.tries_left -= 1
         resolved = active.resolved
-        invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(STOP) | active.held, None, resolved)
+        invoke = RecordOp("nemesis", "invoke", resolved.fault.type, resolved.value(STOP) | active.held, None, resolved)
         return [invoke, Dispatch(resolved, STOP)]
 
     def _on_stop_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer]) -> Commands:
@@ -545,7 +549,7 @@ class NemesisScheduler:
         evidence = {host: answer.verified for host, answer in answers.items() if answer.ok}
         value = resolved.value(STOP) | active.held | {"evidence": evidence}
         commands: Commands = [
-            RecordOp("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)
+            RecordOp("nemesis", "info" if error else "ok", resolved.fault.type, value, error or None, resolved)
         ]
         self._undo_failures.pop(resolved.fault.id, None)
         if failed := [host for host in answers if host not in evidence and host not in active.untouched]:
@@ -571,7 +575,7 @@ def _arm_op(type: OpType, arm: Arm, error: str | None = None, server: str | None
     value = {"fault": fault.id, "step": ARM, "hosts": list(arm.hosts), "effects": []}
     value |= {"when": msgspec.to_builtins(fault.when)} | ({"server": server} if server else {})
     value |= {"scenario": fault.scenario} if fault.scenario else {}
-    return RecordOp("nemesis", type, fault.kind, value, error)
+    return RecordOp("nemesis", type, fault.type, value, error)
 
 
 def _merge(parts: Iterable[ResolvedFault]) -> ResolvedFault:

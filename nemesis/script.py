@@ -16,10 +16,10 @@ The rules:
 Example: the leader is cut off until it is replaced, and then killed.
 
     >>> script = Script(random.Random(1), Context(3, ("partition", "kill"), detect_s=2.0))
-    >>> old = script.start(CUT, "leader")
+    >>> old = script.start(PARTITION, "leader")
     >>> script.converge()
     >>> script.hit(CRASH, old, 0.5)
-    >>> [(fault.kind, fault.targets, fault.after) for fault in script.finish()]
+    >>> [(fault.type, fault.targets, fault.after) for fault in script.finish()]
     [('partition', 'leader', ''), ('kill', '@s1', 'converged')]
 """
 
@@ -32,19 +32,19 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import name_rounds, templates
-from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
-from onethrone.nemesis.kinds.dns import ANSWERS
-from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
-from onethrone.nemesis.member_rounds import MEMBER_KINDS, Changes, MemberRounds
-from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
+from onethrone.nemesis import dns_rounds, templates
+from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES, DnsRounds
+from onethrone.nemesis.fault_types.dns import ANSWERS
+from onethrone.nemesis.fault_types.interface import CONVERGED, Fault, FaultTemplate, When
+from onethrone.nemesis.faults import FAULT_TYPES, WHEN_BOUNDS
+from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, Changes, MemberRounds
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.targets import REPORTER
 
 CRASH = ("kill", "host-kill", "power-cut", "stop")
-CUT = ("refuse", "partition")
+PARTITION = ("refuse", "partition")
 """A refusal is over the instant that it ends.  After a silent cut, TCP backs off, and then delivers what was lost."""
-DELAY, LOAD, QUIET = ("delay",), ("load",), ("cut-clients",)
+DELAY, LOAD, QUIET = ("delay",), ("load",), ("isolate-clients",)
 SUPPORTING = ("refuse", *LOAD, *QUIET)
 """The kinds that scenarios use beside the default ones.  They set the scene, and are not drawn at random."""
 
@@ -67,19 +67,19 @@ class Primary(NamedTuple):
     """Who replaces a primary, where the servers do not vote.
 
     Attributes:
-        deciders: The number of the store's servers, or of the Sentinels, that faults can reach.
+        coordinators: The number of the store's servers, or of the Sentinels, that faults can reach.
         are_members: Whether they share the members' hosts, so that no fault hits one of them alone.
         agent: The program that promotes and demotes each server, if that is not the server itself.
     """
 
-    deciders: int = 0
+    coordinators: int = 0
     are_members: bool = False
     agent: str = ""
 
     @property
     def apart(self) -> int:
         """The number of deciders on hosts of their own."""
-        return 0 if self.are_members else self.deciders
+        return 0 if self.are_members else self.coordinators
 
 
 class Context(NamedTuple):
@@ -87,7 +87,7 @@ class Context(NamedTuple):
 
     Attributes:
         servers: The number of voters, or of a primary and its replicas.
-        kinds: The kinds of fault to draw from.
+        fault_types: The kinds of fault to draw from.
         supporting: Further kinds that scenarios may name.
         events: The events that the system reports.
         detect_s: How long the cluster takes to notice that its leader is gone.
@@ -101,7 +101,7 @@ class Context(NamedTuple):
     """
 
     servers: int
-    kinds: Collection[str]
+    fault_types: Collection[str]
     supporting: Collection[str] = ()
     events: Sequence[str] = ()
     detect_s: float = templates.TEMPLATE_DETECT_S
@@ -119,17 +119,19 @@ class Context(NamedTuple):
         return max(TIMEOUT_MIN_S, self.detect_s)
 
     @property
-    def independent_kinds(self) -> list[str]:
+    def independent_fault_types(self) -> list[str]:
         """The kinds that need no other fault beside them, and so can be drawn at random."""
-        return [kind for kind in self.kinds if kind not in NAME_KINDS + MEMBER_KINDS]
+        return [
+            fault_type for fault_type in self.fault_types if fault_type not in DNS_FAULT_TYPES + MEMBERSHIP_FAULT_TYPES
+        ]
 
 
 class Impossible(Exception):
-    """A scenario cannot be drawn.  Any one of the `kinds` would make it possible; or else what `needs` says."""
+    """A scenario cannot be drawn.  Any one of the `fault_types` would make it possible; or else what `needs` says."""
 
-    def __init__(self, kinds: Sequence[str] = (), needs: str = "") -> None:
-        super().__init__(needs or " or ".join(kinds))
-        self.kinds = kinds
+    def __init__(self, fault_types: Sequence[str] = (), needs: str = "") -> None:
+        super().__init__(needs or " or ".join(fault_types))
+        self.fault_types = fault_types
 
 
 class Script:
@@ -144,21 +146,26 @@ class Script:
     def __init__(self, rng: random.Random, context: Context, swarm: Collection[str] = ()) -> None:
         self.rng, self.context = rng, context
         self.minority = (context.servers - 1) // 2
-        kinds, detect_s = context.independent_kinds, context.detect_s
-        self.deposing = templates.pool(rng, self._suited(templates.deposing()), kinds)
-        self.others = templates.pool(rng, self._suited(templates.others()), swarm or kinds)
-        self.separating = templates.pool(rng, templates.permanent(), kinds)
-        self.damaging = templates.pool(rng, templates.alone(), kinds)
-        self.members = MemberRounds(rng, context.kinds, context.servers, context.changes, detect_s)
-        self.names = NameRounds(
-            rng, name_rounds.SERVERS, lambda kind, _: kind in context.kinds, detect_s, context.settle_s, context.answers
+        fault_types, detect_s = context.independent_fault_types, context.detect_s
+        self.deposing = templates.pool(rng, self._suited(templates.deposing()), fault_types)
+        self.others = templates.pool(rng, self._suited(templates.others()), swarm or fault_types)
+        self.separating = templates.pool(rng, templates.permanent(), fault_types)
+        self.damaging = templates.pool(rng, templates.alone(), fault_types)
+        self.members = MemberRounds(rng, context.fault_types, context.servers, context.changes, detect_s)
+        self.names = DnsRounds(
+            rng,
+            dns_rounds.SERVERS,
+            lambda fault_type, _: fault_type in context.fault_types,
+            detect_s,
+            context.settle_s,
+            context.answers,
         )
         self._ids = (f"s{number}" for number in itertools.count(1))
         self.begin()
 
     def _suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
         primary = self.context.primary
-        return usual if primary is None else templates.with_deciders(usual, self.context.servers, primary.apart)
+        return usual if primary is None else templates.with_coordinators(usual, self.context.servers, primary.apart)
 
     def begin(self) -> None:
         """Begins a scenario, at time 0."""
@@ -170,46 +177,54 @@ class Script:
         self.stop(*self._faults)
         return sorted(self._faults.values(), key=lambda fault: fault.at_s)
 
-    def available(self, kinds: Iterable[str]) -> list[str]:
+    def available(self, fault_types: Iterable[str]) -> list[str]:
         """Those of these kinds that the run has."""
-        return [kind for kind in kinds if kind in self.context.kinds or kind in self.context.supporting]
+        return [
+            fault_type
+            for fault_type in fault_types
+            if fault_type in self.context.fault_types or fault_type in self.context.supporting
+        ]
 
-    def any_of(self, *kinds: str) -> list[str]:
+    def any_of(self, *fault_types: str) -> list[str]:
         """These kinds in a random order, for a step that prefers none of them."""
-        return self.rng.sample(kinds, len(kinds))
+        return self.rng.sample(fault_types, len(fault_types))
 
     def ms(self, timeouts: float) -> int:
         """A parameter in milliseconds.  It follows the system's real timeout, however short that is."""
         return round(1000 * timeouts * self.context.detect_s)
 
-    def start(self, kinds: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
+    def start(self, fault_types: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
         """Starts a fault of the first available kind, and returns its reference.  Raises Impossible."""
-        if not (available := self.available(kinds)):
-            raise Impossible(kinds)
-        kind = KINDS[available[0]]
-        fault = Fault("", kind.name, 0.0, None, targets, shape if kind.shaped else "", params)
+        if not (available := self.available(fault_types)):
+            raise Impossible(fault_types)
+        fault_type = FAULT_TYPES[available[0]]
+        fault = Fault("", fault_type.name, 0.0, None, targets, shape if fault_type.shaped else "", params)
         return self.add(with_scaled_params(fault, 1))  # keeps its times within their ranges
 
-    def maybe(self, kinds: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
+    def maybe(self, fault_types: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
         """Like `start`, for a fault that the scenario can do without.  Returns "" if the run lacks it."""
-        return self.start(kinds, targets, shape, **params) if self.available(kinds) else ""
+        return self.start(fault_types, targets, shape, **params) if self.available(fault_types) else ""
 
-    def on(self, event: str, kinds: Sequence[str], shape: str = "isolate", *, of: str = "", after: float = 0) -> str:
+    def on(
+        self, event: str, fault_types: Sequence[str], shape: str = "isolate", *, of: str = "", after: float = 0
+    ) -> str:
         """Waits for an event `of` these servers, and hits its server `after` so many timeouts, like `start`."""
         if event not in self.context.events:
             usually, likely = _WITHOUT_EVENT.get(event, (self.rng.random(), "follower"))
             self.sleep(usually + after)
-            return self.start(kinds, of or likely, shape)
+            return self.start(fault_types, of or likely, shape)
         within_s = min(WHEN_BOUNDS["within_s"][1], EVENT_WITHIN * self.context.timeout_s + self.context.settle_s)
         after_ms = float(min(WHEN_BOUNDS["after_ms"][1], self.ms(after)))
         when = When(event, of, after_ms=after_ms, within_s=round(within_s, 3), blocks=True)
-        reference = self.start(kinds, REPORTER, shape)
+        reference = self.start(fault_types, REPORTER, shape)
         self._faults[reference] = replace(self._faults[reference], when=when)
         return reference
 
-    def hit(self, kinds: Sequence[str], targets: str, timeouts: float, shape: str = "isolate", **params: Any) -> None:
+    def hit(
+        self, fault_types: Sequence[str], targets: str, timeouts: float, shape: str = "isolate", **params: Any
+    ) -> None:
         """Starts a fault, sleeps, and stops it."""
-        fault = self.start(kinds, targets, shape, **params)
+        fault = self.start(fault_types, targets, shape, **params)
         self.sleep(timeouts)
         self.stop(fault)
 

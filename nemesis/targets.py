@@ -52,12 +52,12 @@ class ClusterView(msgspec.Struct, frozen=True):
     `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
     `aimed` has the targets of each fault that has started, by its id.
 
-    Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `acting` are
+    Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `working` are
     the candidates that act now, first the one that began last; `acted` likewise, with those that have stopped.
     `waiting` are the other candidates that run and are not paused, first the one that has waited the longest.
 
-    `services` are the hosts beside the members, less those whose job is done.  `deciders` are those of them, or of the
-    members, that decide the failover of a primary.  `leading_decider` leads them, if they are a store.
+    `services` are the hosts beside the members, less those whose job is done.  `coordinators` are those of them, or of
+    the members, that decide the failover of a primary.  `leading_coordinator` leads them, if they are a store.
     """
 
     servers: tuple[str, ...]
@@ -72,20 +72,20 @@ class ClusterView(msgspec.Struct, frozen=True):
     reporter: str | None = None
     absent: frozenset[str] = frozenset()
     candidates: tuple[str, ...] = ()
-    acting: tuple[str, ...] = ()
-    acted: tuple[str, ...] = ()
+    working: tuple[str, ...] = ()
+    worked: tuple[str, ...] = ()
     waiting: tuple[str, ...] = ()
     aimed: Mapping[str, tuple[str, ...]] = {}
     spares: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
-    deciders: tuple[str, ...] = ()
-    leading_decider: str | None = None
+    coordinators: tuple[str, ...] = ()
+    leading_coordinator: str | None = None
 
     @property
     def store_leader(self) -> str | None:
         """The leader of the store, beside a primary or under a lease."""
-        return self.leading_decider if self.deciders else self.leader
+        return self.leading_coordinator if self.coordinators else self.leader
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -100,11 +100,11 @@ class ClusterView(msgspec.Struct, frozen=True):
     @property
     def holder(self) -> str | None:
         """The candidate that is taken to hold the lease: the last one to begin acting."""
-        return next(iter(self.acting), None)
+        return next(iter(self.working), None)
 
     @property
     def voters(self) -> tuple[str, ...]:
-        return self.deciders or tuple(
+        return self.coordinators or tuple(
             server for server in self.servers if server not in self.observers and server not in self.candidates
         )
 
@@ -116,10 +116,10 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 REPORTER = "reporter"
 NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
-ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
+WORKING, WAITING, STORE, STORE_LEADER = "working", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
 SENTINEL, SENTINELS = "sentinel", "sentinels"
-LEASE_TARGETS = (ACTING, WAITING, "candidates")
+LEASE_TARGETS = (WORKING, WAITING, "candidates")
 """The targets that mean nothing without a lease."""
 STORE_TARGETS = (STORE, STORE_LEADER, SENTINEL, SENTINELS)
 """The targets that mean nothing without the store of a lease, or deciders."""
@@ -132,7 +132,7 @@ _VIEW_FIELDS = {
     "majority-with-leader": "leader",
     "elected": "elected",
     REPORTER: "reporter",
-    ACTING: "holder",
+    WORKING: "holder",
     STORE_LEADER: "store_leader",
 }
 """Targets that mean one specific server, and the field of the view that says which."""
@@ -233,7 +233,7 @@ def _named(name: str, view: ClusterView) -> tuple[str, ...]:
 
 def role_of(target: str) -> str:
     """Whom a target hits where there is a lease or deciders: `CANDIDATE`, `STORE`, or "" for any member."""
-    if target in (ACTING, WAITING, "candidates") or target in WITH_A_LEASE:
+    if target in (WORKING, WAITING, "candidates") or target in WITH_A_LEASE:
         return CANDIDATE
     is_store = target in (*STORE_TARGETS, "voter", "minority") or target.startswith("majority")
     return STORE if is_store else ""
@@ -246,9 +246,9 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
         return [server for server in view.hosts if server in hosts]
     if target in NO_MEMBERS:
         return list(view.spares if target == SPARE else view.removed)
-    if view.deciders and role_of(target) == STORE:
+    if view.coordinators and role_of(target) == STORE:
         members = view.servers if target in _WITH_MEMBERS else ()
-        return [host for host in view.hosts if host in members or host in view.deciders]
+        return [host for host in view.hosts if host in members or host in view.coordinators]
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
 
@@ -317,7 +317,7 @@ def majority_without_leader(view: ClusterView, candidates: Sequence[str], rng: r
     """A smallest majority of the voters, without the leader.  With deciders, the replicas and a majority of them."""
     first = leader(view, _members(view, candidates), rng)
     others = [server for server in candidates if server not in first[0]]
-    replicas = [server for server in others if view.deciders and server not in view.deciders]
+    replicas = [server for server in others if view.coordinators and server not in view.coordinators]
     return _pick_voters(view, others, rng, view.majority, replicas)[0], first[1]
 
 
@@ -368,11 +368,11 @@ def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random
     return list(candidates), ""
 
 
-def acting(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+def working(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The candidate that acts; of several, the one that began last."""
-    if hosts := _first(view.acting, candidates):
+    if hosts := _first(view.working, candidates):
         return hosts, ""
-    if hosts := _first(view.acted, [host for host in candidates if host not in view.down]):
+    if hosts := _first(view.worked, [host for host in candidates if host not in view.down]):
         return hosts, "nobody acts: the one that acted last"
     return _pick_one(view, candidates, rng), "nobody acts: a random one"
 
@@ -412,23 +412,23 @@ def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Rando
 
 def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The candidate that acted before the acting one."""
-    if hosts := _first(view.acted, [host for host in candidates if host != view.holder]):
+    if hosts := _first(view.worked, [host for host in candidates if host != view.holder]):
         return hosts, ""
     return _pick_one(view, candidates, rng), "nobody acted before: a random one"
 
 
 def _all_but_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every candidate but `acting`, also those that act beside it."""
+    """Every candidate but `working`, also those that act beside it."""
     return [host for host in candidates if host != view.holder], ""
 
 
 Chooser = Callable[[ClusterView, Sequence[str], random.Random], Choice]
 
-ALIASES = {"leader": ACTING, "elected": ACTING, "follower": WAITING}
+ALIASES = {"leader": WORKING, "elected": WORKING, "follower": WAITING}
 """Where there is a lease, these targets are other names for those."""
 WITH_A_LEASE: dict[str, Chooser] = {
-    "leader": acting,
-    "elected": acting,
+    "leader": working,
+    "elected": working,
     "previous-leader": _previous_holder,
     "follower": waiting,
     "followers": _all_but_holder,
@@ -451,7 +451,7 @@ TARGETS: dict[str, Chooser] = {
     "voter": voter,
     "observer": observer,
     REPORTER: reporter,
-    ACTING: acting,
+    WORKING: working,
     WAITING: waiting,
     "candidates": all_candidates,
     STORE: store,
@@ -487,7 +487,7 @@ def _pick_voters(
 ) -> Choice:
     """Those that come `first`, and so many voters with them.  A member that is no decider comes on top."""
     voters = [server for server in candidates if server in view.voters and server not in first]
-    count += sum(host not in view.deciders for host in first) if view.deciders else 0
+    count += sum(host not in view.coordinators for host in first) if view.coordinators else 0
     rng.shuffle(voters)
     hosts = [*first, *voters][:count]
     return hosts, "" if len(hosts) == count else f"only {len(hosts)} of {count} are left"

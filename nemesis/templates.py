@@ -1,4 +1,4 @@
-"""The templates of all kinds of fault (`nemesis.kinds`), and how a storm draws faults from them."""
+"""The templates of all kinds of fault (`nemesis.fault_types`), and how a storm draws faults from them."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import random
 from collections.abc import Collection, Iterator, Sequence
 from typing import TypeVar
 
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.fault_types.interface import Fault, FaultTemplate
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.grudges import FROM_STORE
-from onethrone.nemesis.kinds.interface import Fault, FaultTemplate
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.targets import STORE, role_of
 
@@ -22,25 +22,25 @@ SHAPES_OF_ONE = ("isolate", "deaf", "mute")
 
 def deposing() -> list[FaultTemplate]:
     """Those that surely depose the leader, if they last longer than `detect_s`."""
-    return [template for kind in KINDS.values() for template in kind.deposing]
+    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.deposing]
 
 
 def others() -> list[FaultTemplate]:
     """Those that may hit anybody."""
-    return [template for kind in KINDS.values() for template in kind.others]
+    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.others]
 
 
 def permanent() -> list[FaultTemplate]:
     """Those that separate a server so cleanly that the majority without it is healthy."""
-    return [template for kind in KINDS.values() for template in kind.permanent]
+    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.permanent]
 
 
 def alone() -> list[FaultTemplate]:
     """Those that damage a server permanently."""
-    return [template for kind in KINDS.values() for template in kind.alone]
+    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.alone]
 
 
-def with_deciders(usual: Sequence[FaultTemplate], servers: int, deciders: int) -> list[FaultTemplate]:
+def with_coordinators(usual: Sequence[FaultTemplate], servers: int, coordinators: int) -> list[FaultTemplate]:
     """These templates for so many servers, with so many deciders on hosts of their own.
 
     What hits a follower also hits a decider, and what hits all links of the leader also hits only those to the
@@ -50,19 +50,19 @@ def with_deciders(usual: Sequence[FaultTemplate], servers: int, deciders: int) -
     more += [one._replace(shape=FROM_STORE) for one in usual if (one.targets, one.shape) == ("leader", "isolate")]
 
     def is_possible(template: FaultTemplate) -> bool:
-        kind = KINDS[template.kind]
+        fault_type = FAULT_TYPES[template.type]
         if role_of(template.targets) != STORE and template.shape != FROM_STORE:
-            return servers + deciders >= 3 or template.shape not in ("bridge", "majorities-ring")
-        is_plain = kind.hits_services and not any(backend.is_prepared for backend in kind.backends)
-        return is_plain and deciders >= (3 if template.targets == "minority" else 1)
+            return servers + coordinators >= 3 or template.shape not in ("bridge", "majorities-ring")
+        is_plain = fault_type.hits_services and not any(backend.is_prepared for backend in fault_type.backends)
+        return is_plain and coordinators >= (3 if template.targets == "minority" else 1)
 
     return list(filter(is_possible, [*usual, *more]))
 
 
 def fault_of(rng: random.Random, template: FaultTemplate, timeout_s: float, for_s: float | None = None) -> Fault:
     """A fault at time 0, with its parameters in milliseconds scaled to a system that has this timeout."""
-    params = KINDS[template.kind].draw(rng, template.variant)
-    fault = Fault("", template.kind, 0.0, for_s and round(for_s, 3), template.targets, template.shape, params)
+    params = FAULT_TYPES[template.type].pick_params(rng, template.variant)
+    fault = Fault("", template.type, 0.0, for_s and round(for_s, 3), template.targets, template.shape, params)
     return sized(fault, timeout_s)
 
 
@@ -81,7 +81,9 @@ def shuffles(rng: random.Random, items: Sequence[T]) -> Iterator[T]:
         yield from rng.sample(items, len(items))
 
 
-def pool(rng: random.Random, templates: Sequence[FaultTemplate], kinds: Collection[str]) -> Iterator[FaultTemplate]:
+def pool(
+    rng: random.Random, templates: Sequence[FaultTemplate], fault_types: Collection[str]
+) -> Iterator[FaultTemplate]:
     """The templates of these kinds without end.  The kinds take turns, and so do the templates of each."""
-    by_kind = ([template for template in templates if template.kind == kind] for kind in kinds)
-    return map(next, shuffles(rng, [shuffles(rng, own) for own in by_kind if own]))
+    by_type = ([template for template in templates if template.type == fault_type] for fault_type in fault_types)
+    return map(next, shuffles(rng, [shuffles(rng, own) for own in by_type if own]))

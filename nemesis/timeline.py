@@ -20,7 +20,7 @@ The rules:
 
 Example: a kill is held 1.5 s longer than its minimum, and the recovery phases move with it.
 
-    >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=0.5, targets="leader", until="converged")
+    >>> kill = Fault(id="f1", type="kill", at_s=1.0, for_s=0.5, targets="leader", until="converged")
     >>> schedule = Schedule(
     ...     seed=1, servers=3, faults=(kill,), warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, duration_s=9.0
     ... )
@@ -42,7 +42,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.faults import FAULT_TYPES, Fault
 from onethrone.nemesis.schedule import Schedule, with_heirs
 
 PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
@@ -133,8 +133,8 @@ class ScheduleCursor:
             self._delay_s += waited_s
             self._longest_wait_s = max(self._longest_wait_s, waited_s)
             self._rounds += entry.begins_round
-        if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_storm():
-            self._end_storm()
+        if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_fault_phase():
+            self._end_fault_phase()
         self.next = self._delayed()
 
     def upcoming(self, within_s: float) -> list[Fault]:
@@ -165,36 +165,39 @@ class ScheduleCursor:
         schedule, wait = self._schedule, self._entries[self._index]
         if not (schedule.limit_s and wait.begins_round) or wait.fault is None or wait.fault.for_s is None:
             return True
-        storm_end_s = self._storm_end_s(wait.at_s)
+        fault_phase_end_s = self._fault_phase_end_s(wait.at_s)
         later = (self._entries[index] for index in range(self._index + 1, len(self._entries)))
-        end_s, waits = storm_end_s, FINAL_WAITS
-        for entry in takewhile(lambda entry: entry.at_s <= storm_end_s, later):
+        end_s, waits = fault_phase_end_s, FINAL_WAITS
+        for entry in takewhile(lambda entry: entry.at_s <= fault_phase_end_s, later):
             if entry.begins_round:
                 end_s = entry.at_s
                 break
             waits += entry.step == WAIT
-        rest_s = schedule.duration_s - storm_end_s + self._longest_wait_s + waits * self._delay_s / len(self._waited_s)
+        rest_s = (
+            schedule.duration_s - fault_phase_end_s + self._longest_wait_s + waits * self._delay_s / len(self._waited_s)
+        )
         return self._delay_s + end_s + rest_s <= schedule.limit_s - self._lost_s
 
-    def _may_end_storm(self) -> bool:
+    def _may_end_fault_phase(self) -> bool:
         """Whether the storm can end at the next entry, and leave a schedule that repeats what has happened."""
         schedule, wait = self._schedule, self._entries[self._index]
         if wait.at_s < schedule.warm_up_s or self._entries[self._index - 1].begins_round:
             return False
         in_force = (fault for fault in schedule.faults if fault.at_s < wait.at_s < round(schedule.end_s(fault), 6))
         return not any(
-            fault.when or fault.until or len(KINDS[fault.kind].parts(fault, schedule.servers)) > 1 for fault in in_force
+            fault.when or fault.until or len(FAULT_TYPES[fault.type].parts(fault, schedule.servers)) > 1
+            for fault in in_force
         )
 
-    def _storm_end_s(self, after_s: float) -> float:
+    def _fault_phase_end_s(self, after_s: float) -> float:
         """When the storm's last round is over: at the first permanent fault after this time."""
         return min([self._schedule.majority_at_s, *(at_s for at_s in self._permanent_at_s if at_s >= after_s)])
 
-    def _end_storm(self) -> None:
+    def _end_fault_phase(self) -> None:
         """Leaves out the next round and all later ones.  Its wait has not begun, so `recorded` is what happens."""
         done = {_identity(entry) for entry in self._entries[: self._index]}
         at_s = self._entries[self._index].at_s
-        self._schedule = _cut(self._schedule, at_s, self._storm_end_s(at_s) - at_s)
+        self._schedule = _end_fault_phase_at(self._schedule, at_s, self._fault_phase_end_s(at_s) - at_s)
         self._entries = [entry for entry in entries(self._schedule) if _identity(entry) not in done]
         self._index = 0
 
@@ -203,7 +206,7 @@ def _identity(entry: TimelineEntry) -> tuple[str, str, str]:
     return entry.step, entry.wait or entry.phase, entry.fault.id if entry.fault else ""
 
 
-def _cut(schedule: Schedule, at_s: float, saved_s: float) -> Schedule:
+def _end_fault_phase_at(schedule: Schedule, at_s: float, saved_s: float) -> Schedule:
     """The schedule with its storm ended at `at_s`.  Permanent faults and the recovery phases move up by `saved_s`."""
     faults = []
     kept = {fault.id for fault in schedule.faults if fault.for_s is None or fault.latest_s < at_s}

@@ -32,9 +32,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from onethrone import _old_api
 from onethrone.api import Run
-from onethrone.cluster import Cluster, describe_unknown
-from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
+from onethrone.cluster import Cluster, describe_inconclusive
+from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError, WaitTimeout
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.plan import candidate_options, supplies
 from onethrone.harness.results import folder as folders
@@ -50,7 +51,7 @@ SCOPES: dict[str, Any] = {
 }
 KEYWORDS = ("system", "hosts", "ssh_config", "seed", "results")
 """The settings of the command line and the ini file that are keywords of a cluster."""
-OUR_ERRORS = (HarnessError, PromiseViolated, UsageError, WaitTimeout)
+OUR_ERRORS = (HarnessError, GuaranteeViolated, UsageError, WaitTimeout)
 FAILED_TEST = "failed-test.txt"
 """The file in a run's folder that names the test that failed during the run."""
 
@@ -100,8 +101,8 @@ class TestState:
     checked: bool = False
     verdict: str = ""
     """To show below a failure of the test's own."""
-    has_story: bool = False
-    """The failure already shows a `PromiseViolated`, which names a report and a command of its own."""
+    has_explanation: bool = False
+    """The failure already shows a `GuaranteeViolated`, which names a report and a command of its own."""
 
 
 _STATE = pytest.StashKey[TestState]()
@@ -121,7 +122,7 @@ class Clusters:
     def __init__(self, config: pytest.Config) -> None:
         self.config = config
         self.started = datetime.now(UTC).strftime(folders.STAMP)
-        self.fail_unknown = _fails_unknown(config)
+        self.fail_inconclusive = _fails_inconclusive(config)
         self.keep_runs = _number(config, "keep_runs", _setting(config, "keep_runs") or "3")
         self.sharing: tuple[ClusterRequest, pytest.FixtureRequest] | None = None
         self.shared_use: Use | None = None
@@ -201,12 +202,12 @@ class Clusters:
         was_running = use.cluster.running
         try:
             use.cluster.close()
-        except PromiseViolated as error:
+        except GuaranteeViolated as error:
             if not use.violated or hasattr(error, "__notes__"):  # the notes say what could not be healed
                 raise
         use.raise_caught_violation()
         if was_running and not use.violated:
-            self.report_unknown(use, use.cluster.result)
+            self.report_inconclusive(use, use.cluster.result)
 
     def end_shared(self) -> None:
         """Tear the shared cluster down before pytest would, with the fixtures that depend on it."""
@@ -229,7 +230,7 @@ class Clusters:
         state.checked = use.broken = True
         try:
             run = use.cluster.check() if use.cluster.running else None
-        except PromiseViolated:
+        except GuaranteeViolated:
             use.violated = True
             raise
         finally:
@@ -240,27 +241,27 @@ class Clusters:
             verdict = run.verdict
             facts = (
                 "" if verdict.failovers else "No failover was tested.",
-                verdict.names_text,
+                verdict.dns_text,
                 verdict.longest.sentence,
                 verdict.untestable.sentence,
-                verdict.fault_damage_text,
+                verdict.fault_impact_text,
             )
             held = " ".join(filter(None, ["No promise was violated.", *facts]))
             state.verdict = run.summary if run.valid is False or run.warnings else held
             use.violated = run.valid is False
-            self.report_unknown(use, run)
+            self.report_inconclusive(use, run)
             use.broken = use.violated
 
-    def report_unknown(self, use: Use, run: Run) -> None:
+    def report_inconclusive(self, use: Use, run: Run) -> None:
         reasons = [reason for reason in run.warnings if reason.code not in use.reported]
         use.reported.update(reason.code for reason in reasons)
         if not reasons:
             return
-        message = describe_unknown(reasons, _report(use.cluster.folder))
-        if self.fail_unknown:
+        message = describe_inconclusive(reasons, _report(use.cluster.folder))
+        if self.fail_inconclusive:
             pytest.fail(message, pytrace=False)
         line = use.owner.location[1] if isinstance(use.owner, pytest.Item) else None
-        warnings.warn_explicit(message, UnknownVerdictWarning, str(use.owner.path), (line or 0) + 1)
+        warnings.warn_explicit(message, InconclusiveWarning, str(use.owner.path), (line or 0) + 1)
 
     def hand_over(self, item: pytest.Item, use: Use | None, nextitem: pytest.Item | None) -> None:
         """Make the shared cluster healthy for the next test, or end it.  A teardown may have injected faults."""
@@ -301,12 +302,12 @@ class Clusters:
         """The verdict goes below the test's own failure.  But `xfail` must decide on a violation, if there is one."""
         try:
             self.check_test(item)
-        except (*OUR_ERRORS, UnknownVerdictWarning, pytest.fail.Exception) as error:
+        except (*OUR_ERRORS, InconclusiveWarning, pytest.fail.Exception) as error:
             if error is failure:
                 return
-            if isinstance(error, PromiseViolated) and item.get_closest_marker("xfail"):
+            if isinstance(error, GuaranteeViolated) and item.get_closest_marker("xfail"):
                 raise
-            _state(item).verdict, _state(item).has_story = str(error), isinstance(error, PromiseViolated)
+            _state(item).verdict, _state(item).has_explanation = str(error), isinstance(error, GuaranteeViolated)
 
     def check_test(self, item: pytest.Item) -> None:
         if use := self.use_of(item):
@@ -331,14 +332,14 @@ class Clusters:
         error = call.excinfo
         ours = error is not None and error.errisinstance(OUR_ERRORS) and not self.config.getoption("fulltrace", False)
         has_frames = not (error and ours) or _cut_our_frames(error.tb)
-        if error and error.errisinstance(PromiseViolated) and (use := _state(item).use):
+        if error and error.errisinstance(GuaranteeViolated) and (use := _state(item).use):
             use.violated |= error.value is use.cluster._violated
         report = yield
         if report.failed:
             if error and not has_frames:
                 report.longrepr = error.getrepr(style="value", chain=False)
-            if error and error.errisinstance(PromiseViolated):
-                _state(item).verdict, _state(item).has_story = "", True
+            if error and error.errisinstance(GuaranteeViolated):
+                _state(item).verdict, _state(item).has_explanation = "", True
             self.explain(item, report)
         if call.when == "teardown":
             item.stash[_STATE] = TestState()  # a plug-in may run the test again
@@ -360,7 +361,7 @@ class Clusters:
         if folder:
             with contextlib.suppress(OSError):
                 (folder / FAILED_TEST).write_text(f"{item.nodeid}\n", encoding="utf-8")
-            if not state.has_story:
+            if not state.has_explanation:
                 lines += [f"Report: {_report(folder)}", f"Repeat: {rerun_command(folders.resolve(folder))}"]
         text = "\n".join(filter(None, [*lines, f"Repeat the test: {command}"]))
         if add_section := getattr(report.longrepr, "addsection", None):
@@ -411,7 +412,9 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
             if len(marker.args) + ("system" in marker.kwargs) > 1:
                 remedy = 'Write onethrone(system=..., hosts="lab:3").'
                 raise UsageError("only the system can be given without a keyword", where=node.nodeid, remedy=remedy)
-            options |= dict(zip(["system"], marker.args, strict=False)) | dict(marker.kwargs)
+            options |= dict(zip(["system"], marker.args, strict=False)) | _old_api.current_keywords(
+                "run", marker.kwargs
+            )
     given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
     if given["system"] and "candidate" in options:  # the command line replaces the whole system
         options = {name: value for name, value in options.items() if name not in candidate_options.KEYWORDS}
@@ -466,10 +469,10 @@ def _number(config: pytest.Config, name: str, text: str) -> int:
     return int(text)
 
 
-def _fails_unknown(config: pytest.Config) -> bool:
-    choice = _setting(config, "unknown") or "warn"
+def _fails_inconclusive(config: pytest.Config) -> bool:
+    choice = _setting(config, "inconclusive") or "warn"
     if choice not in ("warn", "fail"):
-        raise UsageError(f"{choice!r} is neither warn nor fail", where=_where(config, "unknown"))
+        raise UsageError(f"{choice!r} is neither warn nor fail", where=_where(config, "inconclusive"))
     return choice == "fail"
 
 
@@ -507,7 +510,7 @@ def _pytest_command(node: pytest.Item | pytest.Collector, seed: int) -> str:
     config, selector = node.config, _selector(node)
     path = os.path.relpath(node.path, config.invocation_params.dir)
     tests = ["::".join([path, *selector.split("::", 1)[1:]])] if selector else config.args
-    given = {name: config.getoption(f"onethrone_{name}") for name in (*KEYWORDS, "unknown")} | {"seed": str(seed)}
+    given = {name: config.getoption(f"onethrone_{name}") for name in (*KEYWORDS, "inconclusive")} | {"seed": str(seed)}
     options = [f"--onethrone-{name.replace('_', '-')}={value}" for name, value in given.items() if value]
     return shlex.join(["pytest", *tests, *options])
 

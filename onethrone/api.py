@@ -23,9 +23,11 @@ from typing import Annotated, TypedDict, Unpack, cast
 
 from msgspec import Meta
 
+from onethrone import _old_api
 from onethrone.checker import history
+from onethrone.checker import results as checker_results
 from onethrone.checker import verdict as checker
-from onethrone.checker.custom import NotTested, PromiseFunction, Violation, with_ops
+from onethrone.checker.custom import GuaranteeFunction, NotTested, Violation, with_ops
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
 from onethrone.checker.results import Reason, Valid
@@ -70,7 +72,7 @@ _NOT_TRIED = ("no-fault", "no-change", "not-tested", "no-long-fault", "lead-neve
 """The codes of reasons that only say what a run did not try."""
 
 
-class _Unknown(str):
+class _Inconclusive(str):
     """Equal to "unknown", but false: `assert run.valid` must not pass on a run that proves nothing."""
 
     def __bool__(self) -> bool:
@@ -107,7 +109,7 @@ class Run:
     def valid(self) -> Valid:
         """True, False if a promise was violated, or "unknown".  Only True is true, so `assert run.valid` is safe."""
         valid = self.verdict.valid
-        return valid if isinstance(valid, bool) else cast(Valid, _Unknown(valid))
+        return valid if isinstance(valid, bool) else cast(Valid, _Inconclusive(valid))
 
     @property
     def summary(self) -> str:
@@ -140,24 +142,24 @@ class Run:
         return with_ops(self.verdict.worst_first, self.ops())
 
     @cached_property
-    def fault_damage(self) -> list[Violation]:
+    def fault_impact(self) -> list[Violation]:
         """What faults did by changing a server's data, by time.  None of it is held against the system."""
-        return with_ops(self.verdict.fault_damage, self.ops())
+        return with_ops(self.verdict.fault_impact, self.ops())
 
     @property
-    def unknown(self) -> list[Reason]:
+    def inconclusive(self) -> list[Reason]:
         """Why the verdict is unknown, or would be if no promise had been violated."""
-        return list(self.verdict.unknown)
+        return list(self.verdict.inconclusive)
 
     @property
     def warnings(self) -> list[Reason]:
-        """The reasons of `unknown`, less those that only say what the run did not try, such as `no-fault`."""
-        return [reason for reason in self.verdict.unknown if reason.code not in _NOT_TRIED]
+        """The reasons of `inconclusive`, less those that only say what the run did not try, such as `no-fault`."""
+        return [reason for reason in self.verdict.inconclusive if reason.code not in _NOT_TRIED]
 
     @property
     def untested(self) -> list[str]:
         """The names of the promises that the run never put to the test.  They neither held nor broke."""
-        return [result.name for result in self.verdict.results if result.judged and not result.tested]
+        return [result.name for result in self.verdict.results if result.checked and not result.tested]
 
     @property
     def longest_without_leader_s(self) -> float | None:
@@ -299,7 +301,7 @@ def simulate(
         UsageError: An argument is wrong, or the schedule is of a run of another system.
     """
     check_keywords(locals(), _SimulationOptions)
-    from onethrone.harness.simulator.parameters import draw_parameters
+    from onethrone.harness.simulator.parameters import generate_parameters
     from onethrone.harness.simulator.recipe import RunRecipe
     from onethrone.harness.simulator.run import schedule_for_seed
     from onethrone.harness.simulator.source_run import DURATION_MAX_S, SourceRun, load_source_run
@@ -327,29 +329,31 @@ def simulate(
             embedding.notify(f"{schedule}: {difference}")
         recipe = RunRecipe(seed, world.servers, world.schedule, world.bug, world.settings, world.parameters_for(seed))
         if recipe.schedule is None:  # a time limit that is too short must leave no folder
-            schedule_for_seed(seed, recipe.servers, recipe.settings, draw_parameters(seed))
+            schedule_for_seed(seed, recipe.servers, recipe.settings, generate_parameters(seed))
         simulated, folder = recipe.run_and_save(Path(results), name)
     return Run(folder, simulated.verdict)
 
 
-def check(path: StrPath, *, promises: Sequence[PromiseFunction | str] = (), trust: bool = False) -> Run:
+def check(path: StrPath, *, guarantees: Sequence[GuaranteeFunction | str] = (), trust: bool = False) -> Run:
     """Judge a run's history again, as `onethrone check` does.  The run's files stay as they are.
 
     Args:
         path: A run's folder, a pack, or a history file.  A pack is unpacked beside its file.
-        promises: Custom promises, beside those that the run had.  One replaces the run's of the same name.
+        guarantees: Custom promises, beside those that the run had.  One replaces the run's of the same name.
         trust: Load the run's custom promises even if you did not make it here.
 
     Returns:
         The run, with the new verdict.
 
     Raises:
-        UsageError: There is no history at `path`, or it is damaged, or one of `promises` cannot be loaded.
+        UsageError: There is no history at `path`, or it is damaged, or one of `guarantees` cannot be loaded.
     """
-    check_keywords({"promises": promises, "trust": trust}, Options)
+    check_keywords({"guarantees": guarantees, "trust": trust}, Options)
     with as_library():
         located = run_path(Path(path))
-        return Run(located, checker.check(located, promises=custom.promises_of_run(located, promises, trusted=trust)))
+        return Run(
+            located, checker.check(located, guarantees=custom.guarantees_of_run(located, guarantees, trusted=trust))
+        )
 
 
 def import_logs(
@@ -428,3 +432,6 @@ def as_library() -> Iterator[None]:
     except (UsageError, HarnessError) as error:
         error.spell(as_keyword)
         raise
+
+
+_old_api.add_aliases(globals(), checker.Verdict, checker_results.Result, checker_results.Violation)

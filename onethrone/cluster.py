@@ -28,11 +28,11 @@ from typing import Any, Literal, NamedTuple, Self, TypeVar, Unpack, cast
 
 import msgspec
 
-from onethrone import api
+from onethrone import _old_api, _old_names, api
 from onethrone.checker import history, synonyms
 from onethrone.checker.custom import with_ops
 from onethrone.checker.results import Reason, Violation
-from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
+from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import custom
 from onethrone.harness.plan.keywords import check_keywords
@@ -113,7 +113,7 @@ class Cluster:
 
     Args:
         system: The system under test.  Default: Onethrone's own server.
-        options: See `Options`.  `kinds` names the faults that need preparation before the servers start,
+        options: See `Options`.  `faults` names the faults that need preparation before the servers start,
             `spares` is the number of hosts for servers that join, and `workload=None` turns the system's usual clients
             off.
     """
@@ -126,9 +126,9 @@ class Cluster:
         self._proxy: Proxy | None = None
         self._facts: dict[str, Any] = {}
         self._numbers = itertools.count(1)
-        self._judging = threading.RLock()
+        self._check_lock = threading.RLock()
         self._reported = ReportedViolations()
-        self._violated: PromiseViolated | None = None
+        self._violated: GuaranteeViolated | None = None
         """The last one raised.  The pytest plug-in fails a test that has caught it."""
         self._stale_checkpoint: Path | None = None
         self._is_closed = False
@@ -194,7 +194,7 @@ class Cluster:
                 cluster gets no time to converge.
 
         Raises:
-            PromiseViolated: There are violations that `check` has not raised yet.
+            GuaranteeViolated: There are violations that `check` has not raised yet.
             HarnessError: The run did not finish, or a host could not be healed.
         """
         if self._proxy is None or self._is_closed or self._proxy.is_inherited:
@@ -202,7 +202,7 @@ class Cluster:
         self._is_closed = True
         is_interrupted = isinstance(error, KeyboardInterrupt)
         self._end(self._proxy, is_interrupted)
-        with self._judging, _as_note_of(error):
+        with self._check_lock, _as_note_of(error):
             self._conclude(self._proxy, is_interrupted)
 
     def _end(self, proxy: Proxy, is_interrupted: bool) -> None:
@@ -235,7 +235,7 @@ class Cluster:
         self._result = self._load(Path(ending["folder"]), ending["failure"])
         try:
             self._raise_new_violations(self._result)
-        except PromiseViolated as violated:
+        except GuaranteeViolated as violated:
             for line in filter(None, (ending["failure"], ending["repair"])):
                 violated.add_note(line)
             raise
@@ -261,7 +261,9 @@ class Cluster:
     def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
         self.close(error)
         if error is None and (run := self._result) and run.valid is not False and run.warnings:
-            warnings.warn(describe_unknown(run.warnings, run.report or run.folder), UnknownVerdictWarning, stacklevel=2)
+            warnings.warn(
+                describe_inconclusive(run.warnings, run.report or run.folder), InconclusiveWarning, stacklevel=2
+            )
 
     def _call(self, do: str, /, **arguments: Any) -> Any:
         try:
@@ -404,17 +406,23 @@ class Cluster:
         names = [name for group in groups for name in group]
         if wrong := [name for name in names if not isinstance(name, str)]:
             raise self._misuse(f"{wrong[0]!r:.100} is not the name of a host")
-        return names
+        return _old_api.current_value(names, _old_names.TARGETS)
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def fault(
-        self, kind: str, /, *targets: str | Iterable[str], shape: str = "", for_s: float | None = None, **params: Any
+        self,
+        fault_type: str,
+        /,
+        *targets: str | Iterable[str],
+        shape: str = "",
+        for_s: float | None = None,
+        **params: Any,
     ) -> Fault:
         """Inject a fault, and return when the hosts have verified it.  Use the result in `with`, or call its `heal`.
 
         Args:
-            kind: Any kind that `onethrone list faults` shows, such as "loss".
+            fault_type: Any kind that `onethrone list faults` shows, such as "loss".
             targets: Hosts, lists of hosts, or targets such as "leader" and "minority".
             shape: For a fault of the network, which links it hits.  Default: those between the targets and the rest.
             for_s: The fault lasts this long, and ending it waits for that, unless the block raises.
@@ -423,7 +431,13 @@ class Cluster:
         Returns:
             The fault, with its `id` and the `hosts` that it was aimed at.
         """
-        arguments = {"kind": kind, "targets": self._names(targets), "shape": shape, "for_s": for_s, "params": params}
+        arguments = {
+            "fault_type": fault_type,
+            "targets": self._names(targets),
+            "shape": shape,
+            "for_s": for_s,
+            "params": params,
+        }
         return self._begin("fault", arguments)
 
     def partition(self, *targets: str | Iterable[str], shape: str = "") -> Fault:
@@ -473,16 +487,18 @@ class Cluster:
         """
         return self.fault("pause", *targets, **_only(process))
 
-    def storm(self, kinds: str | Sequence[str] = ()) -> Fault:
+    def random_faults(self, faults: str | Sequence[str] = ()) -> Fault:
         """Inject faults that are drawn from the seed, in the background.
 
         Args:
-            kinds: The kinds to draw from.  Default: the usual ones.
+            faults: The kinds to draw from.  Default: the usual ones.
 
         Returns:
             The storm.  It ends with its `with` block, or with its `heal`.
         """
-        return self._begin("storm", {"kinds": self._names([kinds.split(",") if isinstance(kinds, str) else kinds])})
+        return self._begin(
+            "random_faults", {"fault_types": self._names([faults.split(",") if isinstance(faults, str) else faults])}
+        )
 
     def heal(self) -> None:
         """End every fault and storm.  It does not wait for the servers to converge."""
@@ -561,8 +577,10 @@ class Cluster:
         """
         return self._change("replace-member", target, onto=onto, join=join, removed=removed)[-1]
 
-    def _change(self, kind: str, target: str, **params: Any) -> tuple[str, ...]:
-        with self.fault(kind, target, **{name: value for name, value in params.items() if value is not None}) as fault:
+    def _change(self, fault_type: str, target: str, **params: Any) -> tuple[str, ...]:
+        with self.fault(
+            fault_type, target, **{name: value for name, value in params.items() if value is not None}
+        ) as fault:
             return fault.hosts
 
     # ---- your own clients --------------------------------------------------------------------------------------------
@@ -637,9 +655,9 @@ class Cluster:
             The run so far.  Unless it has new violations, its folder lasts only until the next `check` or `close`.
 
         Raises:
-            PromiseViolated: There are violations that no earlier `check` has raised.
+            GuaranteeViolated: There are violations that no earlier `check` has raised.
         """
-        with self._judging:
+        with self._check_lock:
             self._recover()
             try:
                 folder = Path(self._call("checkpoint"))
@@ -654,11 +672,11 @@ class Cluster:
 
     def _load(self, folder: Path, failure: str = "") -> api.Run:
         """The controller has judged all but custom promises, which may rest on what this process knows."""
-        if promises := self._facts.get("promises"):
-            from onethrone.harness.runs.judging import write_verdict
+        if guarantees := self._facts.get("guarantees"):
+            from onethrone.harness.runs.checking import write_verdict
 
             with api.as_library():
-                write_verdict(RunFolder(folder, folder.parent), Progress(quiet=True), failure, promises)
+                write_verdict(RunFolder(folder, folder.parent), Progress(quiet=True), failure, guarantees)
         return api.load(folder)
 
     def _remove_stale_checkpoint(self) -> None:
@@ -670,15 +688,15 @@ class Cluster:
 
     def _raise_new_violations(self, run: api.Run) -> None:
         if new := self._reported.add(run.verdict.violations):
-            self._violated = PromiseViolated(_describe(run, new), run, with_ops(new, run.ops()))
+            self._violated = GuaranteeViolated(_describe(run, new), run, with_ops(new, run.ops()))
             raise self._violated
 
 
 def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:
     """The options as JSON, less the user's code, which stays in this process; and the references of that code."""
     others, references = dict(options), dict[str, Any]()
-    if (promises := options.get("promises")) is not None:
-        others["promises"], references["promises"] = [], custom.promise_references(promises)
+    if (guarantees := options.get("guarantees")) is not None:
+        others["guarantees"], references["guarantees"] = [], custom.guarantee_references(guarantees)
     if "workload" in options:
         others["workload"], references["workload"] = None, custom.workload_reference(options["workload"])
     return _plain(others), references
@@ -687,20 +705,20 @@ def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, An
 def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     """The verdict, the story of the worst new violation, and where to go from here."""
     from onethrone.harness.report.causes.record import RunRecord
+    from onethrone.harness.report.explanation import tell
     from onethrone.harness.report.next_steps import needs_its_test
-    from onethrone.harness.report.story import tell
 
     violations = run.verdict.worst_first
     worst = next(violation for violation in violations if violation in new)
     older = len(violations) - len(new)
-    summary = f"{worst.promise}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
-    story = tell(RunRecord.of(history.read(run.folder), violations), worst)
+    summary = f"{worst.guarantee}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
+    explanation = tell(RunRecord.of(history.read(run.folder), violations), worst)
     repeat = "Repeat the faults, without your operations" if needs_its_test(run.folder, worst) else "Repeat"
-    return f"{summary}\n\n{story}\n\nReport: {run.report or run.folder}\n{repeat}: {run.command}"
+    return f"{summary}\n\n{explanation}\n\nReport: {run.report or run.folder}\n{repeat}: {run.command}"
 
 
-def describe_unknown(reasons: Iterable[Reason], report: Path) -> str:
-    """The text of an `UnknownVerdictWarning`."""
+def describe_inconclusive(reasons: Iterable[Reason], report: Path) -> str:
+    """The text of an `InconclusiveWarning`."""
     lines = "".join(f"\n  {reason.message} ({reason.code})" for reason in reasons)
     return f"The verdict is unknown:{lines}\nReport: {report}"
 
@@ -732,8 +750,11 @@ def _as_note_of(error: BaseException | None) -> Iterator[None]:
     """Never hide an exception that is on its way: what the block raises becomes a note of it."""
     try:
         yield
-    except (PromiseViolated, HarnessError, UsageError) as other:
+    except (GuaranteeViolated, HarnessError, UsageError) as other:
         if error is None:
             raise
         if str(other) != str(error):
             error.add_note(f"{type(other).__name__}: {other}")
+
+
+_old_api.add_aliases(globals())

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from onethrone import _old_api
 from onethrone.harness import (
     ConnectionLost,
     ConnectionRefused,
@@ -33,17 +34,17 @@ __all__ = [
     "ConnectionLost",
     "ConnectionRefused",
     "DeadlinePassed",
+    "GuaranteeViolated",
     "HarnessError",
     "HostError",
-    "PromiseViolated",
-    "UnknownVerdictWarning",
+    "InconclusiveWarning",
     "UnusableHosts",
     "UsageError",
     "WaitTimeout",
 ]
 
 
-class PromiseViolated(AssertionError):
+class GuaranteeViolated(AssertionError):
     """A live cluster has broken a promise.  The message has the verdict, the story, and how to repeat the run.
 
     Args:
@@ -61,9 +62,12 @@ class PromiseViolated(AssertionError):
         return type(self), (self.args[0], self.run, self.violations)
 
 
-class UnknownVerdictWarning(UserWarning):
+class InconclusiveWarning(UserWarning):
     """Onethrone could not decide whether the promises held during a test, or in the block of a live cluster."""
 
 
 for _name in __all__:  # tracebacks then show the name under which you can import the error
     globals()[_name].__module__ = __name__
+
+
+_old_api.add_aliases(globals())

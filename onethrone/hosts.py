@@ -34,6 +34,7 @@ Raise `UsageError` for what the user can fix, and `HarnessError` for what should
 the rules.
 """
 
+from onethrone import _old_api
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
@@ -60,3 +61,6 @@ __all__ = [
     "UsageError",
     "parse_count",
 ]
+
+
+_old_api.add_aliases(globals())

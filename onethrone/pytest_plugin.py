@@ -19,10 +19,14 @@ Example:
 
 from __future__ import annotations
 
+import argparse
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from onethrone import _old_names
 
 if TYPE_CHECKING:
     from onethrone._pytest_clusters import Clusters
@@ -37,8 +41,9 @@ _SETTINGS = {
     "seed": ("N", "Give every cluster this seed. Default: {}a new one for each cluster."),
     "results": ("PATH", "Save runs in this folder. Default: results, in pytest's rootdir."),
     "keep_runs": ("N", "Of each test's earlier runs, keep the last N that failed and the last N others. Default: 3."),
-    "unknown": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
+    "inconclusive": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
 }
+_OLD_OPTIONS = {old: new for old, new in _old_names.OPTIONS.items() if old.startswith("--onethrone-")}
 _UPLOAD = "For the test in a pack: supply a file or folder that the pack left out. May be given several times."
 _CONSENT = "Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission."
 
@@ -52,9 +57,31 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
         parser.addini(f"onethrone_{name}", text.format(""))
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
     group.addoption("--onethrone-upload", action="append", metavar="PATH", help=_UPLOAD)
+    for option in _OLD_OPTIONS:
+        group.addoption(option, help=argparse.SUPPRESS)
+
+
+def _accept_old_option(config: pytest.Config, old_option: str, new_option: str) -> None:
+    """Lets an option of release 0.5, or its ini key, set the option that replaced it."""
+    old_key, new_key = (option.removeprefix("--").replace("-", "_") for option in (old_option, new_option))
+    config._parser.addini(old_key, "")  # only now, because `pytest --help` lists every ini key that it knows
+    if value := config.getoption(old_key):
+        old, new, has_both = old_option, new_option, config.getoption(new_key) not in (None, value)
+    elif value := config.getini(old_key):
+        old, new, has_both = old_key, new_key, bool(config.getini(new_key))
+    else:
+        return
+    if has_both:
+        raise pytest.UsageError(f"{old} is the old name of {new}, which is also set; remove one")
+    if not hasattr(config, "workerinput"):  # xdist's workers would repeat the notice
+        print(f"onethrone: {old} is deprecated; use {new}", file=sys.stderr)
+    setattr(config.option, new_key, config.getoption(new_key) or value)
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if not config.getoption("help", False):
+        for old, new in _OLD_OPTIONS.items():
+            _accept_old_option(config, old, new)
     config.addinivalue_line(
         "markers",
         "onethrone(system=None, scope='function', **options): describe the cluster that the fixture `cluster` starts. "

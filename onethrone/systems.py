@@ -20,6 +20,7 @@ Example:
     ```
 """
 
+from onethrone import _old_api
 from onethrone.checker.schema import KnownLimit, LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
@@ -32,13 +33,13 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    GuaranteeSpec,
     Heartbeat,
     Inspection,
     Node,
     Port,
     Profile,
     Program,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     Startup,
@@ -117,6 +118,7 @@ __all__ = [
     "Features",
     "GrantedEpoch",
     "GroupCreated",
+    "GuaranteeSpec",
     "HealthCheck",
     "Heartbeat",
     "HostTime",
@@ -138,7 +140,6 @@ __all__ = [
     "ProcessStopped",
     "Profile",
     "Program",
-    "PromiseClaim",
     "PyPIArchive",
     "Reconfiguration",
     "Record",
@@ -176,3 +177,6 @@ __all__ = [
     "unix_ns",
     "without_numbers",
 ]
+
+
+_old_api.add_aliases(globals())

@@ -4,12 +4,12 @@ Example:
     ```python
     from onethrone.testing import failing_case
 
-    CASE = failing_case('{"promise": "evidence", "seed": 3, ...}')
+    CASE = failing_case('{"guarantee": "evidence", "seed": 3, ...}')
 
 
     def test_evidence_holds() -> None:
         run = CASE.run(bug="half-quorum")  # "" is the correct server
-        assert "evidence" not in run.broken, run.summary
+        assert "evidence" not in run.violated, run.summary
     ```
 """
 
@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from onethrone import _old_api
 from onethrone.checker import synonyms
 from onethrone.harness.common import provenance
 from onethrone.harness.shrink.case_file import SavedCase, parse
@@ -36,11 +37,11 @@ class CaseRun:
     """The result of running a case.
 
     Attributes:
-        broken: The names of the promises that were violated, such as `unique-leader`.
+        violated: The names of the promises that were violated, such as `unique-leader`.
         summary: The verdict as text, for the message of an assertion.
     """
 
-    broken: Sequence[str]
+    violated: Sequence[str]
     summary: str
 
 
@@ -59,9 +60,9 @@ class FailingCase:
         self._case = case
 
     @property
-    def promise(self) -> str:
+    def guarantee(self) -> str:
         """The name of the promise that the case violated when it was saved."""
-        return self._case.promise
+        return self._case.guarantee
 
     def run(self, bug: str = "") -> CaseRun:
         """Run the case in the simulator.  It needs no hosts and no network.
@@ -76,7 +77,7 @@ class FailingCase:
             KeyError: No bug has that name.
         """
         run = self._case.run(bug=bug)
-        return CaseRun(run.broken, run.verdict.summary)
+        return CaseRun(run.violated, run.verdict.summary)
 
 
 def failing_case(text: str) -> FailingCase:
@@ -127,14 +128,14 @@ def find_project(here: Path, path: str, files: Sequence[str], *, written_in: str
     return best[0] if len(best) == 1 else expected
 
 
-def held(run: Run, promise: str) -> bool:
+def held(run: Run, guarantee: str) -> bool:
     """Whether a run shows that one promise held, by the rule that `shrink` and `bisect` use.
 
     A short schedule often leaves other promises untested, so that its run as a whole is unknown.
 
     Args:
         run: A run that is over.
-        promise: A name such as "durability".
+        guarantee: A name such as "durability".
 
     Returns:
         False if the promise was violated, or not judged, or if a doubt concerns it or the whole run.
@@ -142,4 +143,7 @@ def held(run: Run, promise: str) -> bool:
     from onethrone.harness.series.record import outcome_of
 
     names = [result.name for result in run.verdict.results]
-    return outcome_of(run.verdict, synonyms.resolve(promise, names)) == "held"
+    return outcome_of(run.verdict, synonyms.resolve(guarantee, names)) == "held"
+
+
+_old_api.add_aliases(globals())

@@ -51,7 +51,7 @@ class Case(NamedTuple):
     """The options of a run, and the promise that it has to break; empty if it must break none."""
 
     options: tuple[str, ...]
-    breaks: str = ""
+    violates: str = ""
 
 
 CASES = {
@@ -123,7 +123,7 @@ def run(name: str, seed: int, hosts: Sequence[str], results: Path) -> Row:
             name, count, False, f"exit code {process.returncode}: {process.stderr.strip() or process.stdout.strip()}"
         )
     verdict = check(Path(json.loads(process.stdout)["run"]))
-    right = case.breaks in verdict.broken if case.breaks else verdict.valid is not False
+    right = case.violates in verdict.violated if case.violates else verdict.valid is not False
     return Row(name, count, right and count > 0, verdict.summary)
 
 

@@ -33,7 +33,7 @@ from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
-from tests.support.lab_runs import doubts
+from tests.support.lab_runs import uncertain_reasons
 from tests.support.paths import ROOT, SCHEDULES
 from tests.support.simulations import short_run
 
@@ -246,12 +246,12 @@ def test_a_campaign_is_planned(user: User) -> None:
 @pytest.mark.parametrize("user", ["wheel"], indirect=True)
 def test_a_run_on_a_lab(user: User) -> None:
     """`test_pytest_plugin.py` makes labs with the editable install, beside a user's node.py."""
-    shutil.copy(SCHEDULES / "held-cut.json", user.home)
-    user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json", codes=(0, 2))
+    shutil.copy(SCHEDULES / "held-partition.json", user.home)
+    user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-partition.json", codes=(0, 2))
     run = user.home / "results/latest"
     verdict = onethrone.load(run).verdict
     assert verdict.valid is not False
-    assert not doubts(verdict)
+    assert not uncertain_reasons(verdict)
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
 
 
@@ -269,12 +269,12 @@ def test_a_lab_runs_on_a_python_in_the_home_folder(wheel: Path) -> None:
         uv = (sys.executable, "-m", "uv")
         check_call(*uv, "venv", "--python", home / "miniforge/bin/python3", home / "venv")
         check_call(*uv, "pip", "install", "--link-mode=copy", "--python", home / "venv/bin/python", wheel)
-        shutil.copy(SCHEDULES / "held-cut.json", home)
+        shutil.copy(SCHEDULES / "held-partition.json", home)
         ordinary_user.own(home)
         user = User(home / "venv", home)
 
-        user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json", codes=(0, 2))
-        assert not doubts(onethrone.load(home / "results/latest").verdict)
+        user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-partition.json", codes=(0, 2))
+        assert not uncertain_reasons(onethrone.load(home / "results/latest").verdict)
         user.run("python", "-m", "pip", "--version")  # `--pypi` needs it, and uv does not install it by itself
 
 

@@ -200,11 +200,11 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
 
 # ---- with clusters ---------------------------------------------------------------------------------------------------
 
-UNKNOWN = """
+INCONCLUSIVE = """
     def crashes(ops):
         raise ValueError("no verdict from me")
 
-    @pytest.mark.onethrone(promises=[crashes], workload=None)
+    @pytest.mark.onethrone(guarantees=[crashes], workload=None)
     """
 
 SHARED = """
@@ -213,7 +213,7 @@ SHARED = """
             if "boom!" in repr(op.value):
                 yield onethrone.Violation("somebody said boom", [op])
 
-    pytestmark = pytest.mark.onethrone(hosts="lab:3", scope="module", promises=[nobody_says_boom])
+    pytestmark = pytest.mark.onethrone(hosts="lab:3", scope="module", guarantees=[nobody_says_boom])
     folders = []
 
     @pytest.fixture(scope="module")
@@ -248,7 +248,7 @@ SHARED = """
     def test_is_replaced(cluster, client):
         assert client == cluster.folder != folders[0]
 
-    @pytest.mark.xfail(raises=onethrone.errors.PromiseViolated, strict=True)
+    @pytest.mark.xfail(raises=onethrone.errors.GuaranteeViolated, strict=True)
     def test_known_bug(cluster):
         cluster.note("boom!")
         raise TimeoutError("a consequence of the bug")
@@ -319,10 +319,10 @@ def test_a_violation_fails_the_test_and_the_process_is_left_alone(project: Proje
 
 @pytest.mark.lab
 @pytest.mark.slow
-def test_an_unknown_verdict_fails_the_test_on_request(project: Project) -> None:
+def test_an_inconclusive_verdict_fails_the_test_on_request(project: Project) -> None:
     name = "test_" + "with_a_long_näme_" * 20
-    project.write("test_unknown.py", UNKNOWN + f"def {name}(cluster): ...")
-    cases = project.run("--onethrone-unknown=fail")
+    project.write("test_unknown.py", INCONCLUSIVE + f"def {name}(cluster): ...")
+    cases = project.run("--onethrone-inconclusive=fail")
     assert outcomes(cases) == {name: "failure"}
     assert "no verdict from me" in cases[name].text
 
@@ -389,7 +389,7 @@ def test_however_pytest_ends_the_hosts_are_healed(
 def test_workers_take_turns_on_given_hosts_even_after_one_is_killed(project: Project, lab: Lab) -> None:
     project.write(
         "test_turns.py",
-        UNKNOWN
+        INCONCLUSIVE
         + """@pytest.mark.parametrize("turn", [1, 2])
     def test_turn(cluster, turn):
         with cluster.partition("n1"), pytest.raises(FileExistsError):
@@ -400,6 +400,6 @@ def test_workers_take_turns_on_given_hosts_even_after_one_is_killed(project: Pro
     cases = project.run(*on(lab), "-p", "xdist", "-n", "2")
     assert sorted(outcomes(cases).values()) == ["error", "passed"]
     assert "crashed while running" in project.output
-    assert "UnknownVerdictWarning" in project.output
+    assert "InconclusiveWarning" in project.output
     assert_nothing_is_left(project, lab)
     assert len(project.runs()) == 2

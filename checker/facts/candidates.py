@@ -1,4 +1,4 @@
-"""What candidates for a lease did, and what happened to their store, as facts (docs/judging.md, "Leases").
+"""What candidates for a lease did, and what happened to their store, as facts (docs/checking.md, "Leases").
 
     acts         the candidate acts: when its line appears, while its probe runs, and throughout its folded acts
     cut-off      packets are dropped between it and each server of the store, in at least one direction
@@ -16,7 +16,7 @@ from onethrone.checker.facts.fact import Extent, Fact, Rows
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
-from onethrone.checker.schema import Act, LeaseTerms, Want
+from onethrone.checker.schema import LeaseTerms, Want, WorkReport
 
 
 def lease_of(table: Table) -> LeaseTerms:
@@ -27,7 +27,7 @@ def lease_of(table: Table) -> LeaseTerms:
 
 def earliest(op: Op) -> int:
     """Returns the earliest time, in ns, of an op of a candidate.  An `act` or a `want` has a window."""
-    window_ns: int = op.value.window_ns if isinstance(op.value, Act | Want) else 0
+    window_ns: int = op.value.window_ns if isinstance(op.value, WorkReport | Want) else 0
     return op.earliest - window_ns
 
 
@@ -41,9 +41,9 @@ def facts(table: Table) -> Rows:
     if (lease := table.run.lease) is None:
         return
     for host in table.run.candidates:
-        yield Fact("acts", host), _acting(table.by_host("act")[host], lease.probed)
-        cuts = [link(table, host, server, "drops") for server in table.run.voters]
-        yield Fact("cut-off", host), Extent(*(reduce(and_, views) for views in zip(*cuts, strict=True)))
+        yield Fact("working", host), _working(table.by_host("act")[host], lease.probed)
+        dropped_links = [link(table, host, server, "drops") for server in table.run.voters]
+        yield Fact("isolated", host), Extent(*(reduce(and_, views) for views in zip(*dropped_links, strict=True)))
     for server in table.run.voters if lease.volatile else ():
         exits = (span for span in table.when("stopped", of=server).may if span[0] > -FOREVER)
         early = Intervals(span for span in exits if _stopped_at(table, server, span[0]) < table.shutdown_at)
@@ -54,12 +54,12 @@ def _stopped_at(table: Table, server: str, since: int) -> int:
     return table.when("stopped", of=server).recorded.first_from(since)
 
 
-def _acting(acts: list[Op], is_probed: bool) -> Extent:
+def _working(work_reports: list[Op], is_probed: bool) -> Extent:
     sure, may, recorded = [], [], []
-    for previous, act in zip(acts[:1] + acts, acts, strict=False):
-        first = previous if act.value.folded else act
+    for previous, report in zip(work_reports[:1] + work_reports, work_reports, strict=False):
+        first = previous if report.value.folded else report
         window_ns = first.value.window_ns if is_probed else 0
-        sure.append((first.latest, act.earliest + 1))
-        may.append((min(first.earliest - window_ns, act.earliest), act.latest + 1))
-        recorded.append((min(first.time - window_ns, act.time), act.time + 1))
+        sure.append((first.latest, report.earliest + 1))
+        may.append((min(first.earliest - window_ns, report.earliest), report.latest + 1))
+        recorded.append((min(first.time - window_ns, report.time), report.time + 1))
     return Extent(Intervals(sure), Intervals(may), Intervals(recorded))

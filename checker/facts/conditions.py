@@ -1,4 +1,4 @@
-"""Who has to have a leader, and who has one (docs/judging.md, "The healthy majority").
+"""Who has to have a leader, and who has one (docs/checking.md, "The healthy majority").
 
 The model.  The facts of one instant give its `Conditions`.  A *healthy majority* is a quorum of healthy voters whose
 links all work both ways.  It is in one of two situations:
@@ -30,7 +30,7 @@ from onethrone.checker.facts.intervals import Intervals, Timeline
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.quorums import Quorum
-from onethrone.checker.schema import Replication
+from onethrone.checker.replication import Replication
 
 Hosts = frozenset[str]
 NOBODY: Final[Hosts] = frozenset()
@@ -54,8 +54,8 @@ class Rules(NamedTuple):
     has_complete_reports: bool
     has_sizes: bool
     replication: Replication | None = None
-    deciders: Hosts = NOBODY
-    deciders_needed: int = 0
+    coordinators: Hosts = NOBODY
+    coordinators_needed: int = 0
 
 
 class Majority(NamedTuple):
@@ -68,7 +68,7 @@ class Majority(NamedTuple):
     lingering: Hosts
     undecided: Hosts
     primary: str = ""
-    deciders: Hosts = NOBODY
+    coordinators: Hosts = NOBODY
     """Those that are healthy and connected, if they are enough."""
     is_read_only: bool = False
     """Whether the primary may lack the replicas that it needs to acknowledge a write."""
@@ -206,7 +206,7 @@ class Conditions:
 
 
 class PrimaryConditions(Conditions):
-    """The conditions of a primary and its replicas, whose failover others decide (docs/judging.md, "Primaries").
+    """The conditions of a primary and its replicas, whose failover others decide (docs/checking.md, "Primaries").
 
     Enough healthy, connected deciders *back* a member if they all have good links to it.  If the run has no deciders,
     every member is backed.  The healthy majority is the first of these that applies:
@@ -230,15 +230,19 @@ class PrimaryConditions(Conditions):
         self._fit = self.healthy - self.hosts("recovering", "diverged")
         self._links = [fact for kind in ON_LINKS for fact in self._by_kind[kind]]
         self._may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped  # it boots again
-        self._needed = min(rules.deciders_needed, len(rules.deciders))
-        if self.lacks_deciders:
-            self._needed = min(len(rules.deciders) // 2 + 1, len(rules.deciders - {self.primary}))
+        self._needed = min(rules.coordinators_needed, len(rules.coordinators))
+        if self.lacks_coordinators:
+            self._needed = min(len(rules.coordinators) // 2 + 1, len(rules.coordinators - {self.primary}))
 
     @property
-    def lacks_deciders(self) -> bool:
+    def lacks_coordinators(self) -> bool:
         """Whether the primary is offline, and all the deciders on other hosts would be too few to replace it."""
-        others = self.rules.deciders - {self.primary}
-        return self.primary in self.offline and bool(self.rules.deciders) and len(others) < self.rules.deciders_needed
+        others = self.rules.coordinators - {self.primary}
+        return (
+            self.primary in self.offline
+            and bool(self.rules.coordinators)
+            and len(others) < self.rules.coordinators_needed
+        )
 
     @property
     def lacks_candidates(self) -> bool:
@@ -265,17 +269,17 @@ class PrimaryConditions(Conditions):
         return None
 
     def _is_failover_due(self, backed: Hosts) -> bool:
-        if self.lacks_candidates or self.lacks_deciders:  # no state of a replica would help
+        if self.lacks_candidates or self.lacks_coordinators:  # no state of a replica would help
             return bool(backed) and not self._may_hold_lock
         eligible = self._replicas.difference(self.settings.ineligible)
         successors = backed & eligible & self.hosts("caught-up")
-        is_lost = self.primary in self.offline or self._is_cut_off(self.primary)
+        is_lost = self.primary in self.offline or self._is_isolated(self.primary)
         return (
             is_lost and not self._may_hold_lock and bool(successors) and self.hosts("standby") & eligible <= successors
         )
 
     def _majority(self, hosts: Hosts, contenders: Hosts) -> Majority:
-        near = self._spread(self._deciding, self.rules.deciders) | contenders
+        near = self._spread(self._deciding, self.rules.coordinators) | contenders
         gray = {fact for fact in self._links if {fact.host, fact.peer} <= near}
         gray |= {Fact("gray", host) for host in near & self.hosts(*IMPAIRING, "recovering")}
         required = self.settings.replicas_required
@@ -284,18 +288,18 @@ class PrimaryConditions(Conditions):
             self.settings.ineligible if required and self.settings.synchronous else ()
         )
         is_read_only = len(hosts - no_standbys) <= required or bool(required and gray) or may_hang
-        is_ruled_out = self.lacks_candidates or self.lacks_deciders
+        is_ruled_out = self.lacks_candidates or self.lacks_coordinators
         return Majority(
             hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only, is_ruled_out
         )
 
     @cached_property
     def _deciding(self) -> Hosts:
-        return self._agreeing(self.rules.deciders, self._needed)
+        return self._agreeing(self.rules.coordinators, self._needed)
 
-    def _agreeing(self, deciders: Hosts, needed: int) -> Hosts:
+    def _agreeing(self, coordinators: Hosts, needed: int) -> Hosts:
         """The union of the sets of so many healthy deciders without a bad link."""
-        healthy = deciders - self.hosts(*IMPAIRING)
+        healthy = coordinators - self.hosts(*IMPAIRING)
         return _connected(healthy, self._links, lambda some: len(some) >= max(1, needed))
 
     def _linked_with(self, host: str, others: Hosts) -> Hosts:
@@ -303,23 +307,23 @@ class PrimaryConditions(Conditions):
         return frozenset([other for other in others if {host, other} not in ends])
 
     def _is_backed(self, host: str) -> bool:
-        return not self._needed or bool(self._agreeing(self._linked_with(host, self.rules.deciders), self._needed))
+        return not self._needed or bool(self._agreeing(self._linked_with(host, self.rules.coordinators), self._needed))
 
-    def _is_cut_off(self, host: str) -> bool:
+    def _is_isolated(self, host: str) -> bool:
         """Whether the deciders have to give this server up."""
         if self.settings.holds_lock:
             return not (self.has_quorum(host, NOBODY) if host in self.hosts("leads") else self._reaches_store(host))
-        apart = self.rules.deciders - self._talking_with(host, self.rules.deciders)
-        return bool(self._agreeing(apart, self.rules.deciders_needed))
+        apart = self.rules.coordinators - self._talking_with(host, self.rules.coordinators)
+        return bool(self._agreeing(apart, self.rules.coordinators_needed))
 
     def _reaches_store(self, host: str) -> bool:
         """Any server of the store passes a request on."""
-        store = self.rules.deciders
+        store = self.rules.coordinators
         return not store or 2 * len(self._spread(self._talking_with(host, store - self.stopped), store)) > len(store)
 
     def within_reach(self, hosts: Hosts) -> Hosts:
         """Returns these hosts, and the members and deciders that are neither offline nor wholly cut off from them."""
-        return self._spread(hosts, self.voters | self.rules.deciders)
+        return self._spread(hosts, self.voters | self.rules.coordinators)
 
     @cached_property
     def expected(self) -> Majority | None:
@@ -336,7 +340,7 @@ class PrimaryConditions(Conditions):
     def leaders(self, parties: Iterable[Party]) -> Hosts:
         """Returns the servers that lead, except those that the deciders have to replace."""
         staying = self.majority.hosts if self.majority else NOBODY
-        return frozenset(host for host in super().leaders(parties) if host in staying or not self._is_cut_off(host))
+        return frozenset(host for host in super().leaders(parties) if host in staying or not self._is_isolated(host))
 
     def has_converged(self, parties: Iterable[Party]) -> bool:
         """Whether the group has the primary that it must have."""
@@ -376,12 +380,12 @@ def conditions(table: Table, view: View) -> Timeline[Conditions]:
     rules = Rules(
         groups=tuple(frozenset(map(run.host, group)) for group in quorum.groups),
         weights=tuple((run.host(sid), weight) for sid, weight in quorum.weights.items()),
-        reports_followers="convergence" not in run.unjudged,
+        reports_followers="convergence" not in run.unchecked,
         has_complete_reports=run.complete_reports is not False,
         has_sizes=run.known_limits is not None,
         replication=run.replication,
-        deciders=frozenset(run.deciders),
-        deciders_needed=run.deciders_needed,
+        coordinators=frozenset(run.coordinators),
+        coordinators_needed=run.coordinators_needed,
     )
     kinds = (*KINDS, *replicas.KINDS, "leads") if run.replication else KINDS
     return table.timeline(kinds, view, partial(_conditions, rules))

@@ -1,4 +1,4 @@
-"""How much of a missed deadline the servers' waits for a CPU can explain (docs/judging.md, "Starved hosts").
+"""How much of a missed deadline the servers' waits for a CPU can explain (docs/checking.md, "Starved hosts").
 
 A host reports `cpu-wait` when its server was ready to run while other processes had the CPU.  Each report covers about
 half a second, and says how long the server ran and how long it waited.  From these we estimate how much sooner the
@@ -85,7 +85,7 @@ def _severe_losses(periods: list[_Period]) -> Iterator[float]:
 
 def _with_dependencies(table: Table, hosts: frozenset[str]) -> frozenset[str]:
     used = [service for service in table.run.services if not hosts.isdisjoint(services.users(table, service))]
-    return hosts.union(used, table.run.deciders)
+    return hosts.union(used, table.run.coordinators)
 
 
 def _periods(reports: list[Op], times: Intervals) -> Iterator[_Period]:

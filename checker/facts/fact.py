@@ -1,4 +1,4 @@
-"""A fact, when it holds, and a doubt: what the table is made of (docs/judging.md, "The facts")."""
+"""A fact, when it holds, and a doubt: what the table is made of (docs/checking.md, "The facts")."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ Proof = Literal["presence", "lines", "order", "absence", "voters", "exit", "wait
 host reported nothing else; who the voters were; that nothing unrecorded made a server exit, or made it miss a bound."""
 
 
-class Doubt(NamedTuple):
+class Uncertainty(NamedTuple):
     """For this `reason`, proofs of these types cannot be trusted in a span of time, in ns."""
 
     reason: Reason

@@ -92,10 +92,10 @@ class Fault:
     @property
     def is_request(self) -> bool:
         """Whether it only asks something of a server, such as to step down."""
-        return not (self.value.effects or self.value.cuts_clients)
+        return not (self.value.effects or self.value.isolates_clients)
 
     @cached_property
-    def met_nothing(self) -> bool:
+    def had_no_effect(self) -> bool:
         """Whether its hosts say that it met no packet, sync or lookup, and it has no other effect."""
         return not self.effects and (self._counted_nothing or bool(self.looked_up))
 
@@ -154,7 +154,7 @@ class Fault:
         }
 
     def _verifies(self, fact: Fact) -> bool:
-        return self.started is not None and (fact.kind != "no-clients" or bool(self.value.cuts_clients))
+        return self.started is not None and (fact.kind != "no-clients" or bool(self.value.isolates_clients))
 
     def listed_in(self, op: Op) -> frozenset[Fact]:
         """Returns the effects that the fault has if this op of it takes effect."""
@@ -163,14 +163,14 @@ class Fault:
             return frozenset()
         facts = set(parse_effects([{op.f: None}] if value.effects is None else value.effects, self._run))
         is_old = self._run.client_timeout_s is None  # it only shows that a cut of clients has no effects
-        if self.value.cuts_clients or (is_old and not facts):
+        if self.value.isolates_clients or (is_old and not facts):
             facts.update(Fact("no-clients", host) for host in self.value.hosts if host in self._run.ensemble)
         if self._run.replication and self.value.process == self._run.replication.agent:
             facts = {fact._replace(kind="paused") if fact.kind == "program" else fact for fact in facts}
         if value.runs_ordinarily:
             store = self._run.voters if self._run.lease else []  # it may expire leases by its wall clock
             facts = {fact for fact in facts if fact.kind != "clock" or fact.host in store}
-        return frozenset(filter(self._was_met, facts))
+        return frozenset(filter(self._had_effect, facts))
 
     @cached_property
     def _last_evidence(self) -> dict[str, dict[str, Any]]:
@@ -182,7 +182,7 @@ class Fault:
         counts = [(own.get("packets"), own.get("syncs"), own.get("lookups")) for own in self._last_evidence.values()]
         return bool(counts) and all(0 in own for own in counts)
 
-    def _was_met(self, fact: Fact) -> bool:
+    def _had_effect(self, fact: Fact) -> bool:
         """Applies rule 3."""
         if fact.kind not in ("name", "names"):
             return not (self._counted_nothing and fact.kind in COUNTED)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from onethrone.checker.facts import clients, names
+from onethrone.checker.facts import clients, dns
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.loading import tabulate
 from onethrone.checker.facts.record import Record
@@ -132,7 +132,7 @@ class LiveTable:
         record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
         if table.ops("reconfigure") or table.when("data").may or table.run.replication:
             return  # these leave facts that depend on old reports
-        lasting = {one.fault for one in names.wrong_times(table) if one.over > then}
+        lasting = {one.fault for one in dns.fault_times(table) if one.over > then}
         faults = [fault for fault in table.faults if fault.until > then or fault in lasting]
         kept = {id(op) for fault in faults for op in fault.ops}
         for group in {table, *table.groups.values()}:

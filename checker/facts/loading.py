@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from onethrone.checker.facts import candidates, doubts, members, replicas, servers, services, sizes, starvation
+from onethrone.checker.facts import candidates, members, replicas, servers, services, sizes, starvation, uncertainties
 from onethrone.checker.facts.faults import find_faults
 from onethrone.checker.facts.record import Record
 from onethrone.checker.facts.table import Table
@@ -24,7 +24,7 @@ FACTS = (
     candidates.facts,
 )
 """Each may read the facts of those before it."""
-DOUBTS = (doubts.doubts, members.doubts, services.doubts)
+UNCERTAINTY_SOURCES = (uncertainties.uncertainties, members.uncertainties, services.uncertainties)
 _NO_RUN = Op(0, 0, "controller", "info", "run", {"ensemble": {"": {"sid": 0}}, "settings": {}, "faults_known": False})
 """Stands in for an op `run` that cannot be read."""
 
@@ -74,7 +74,7 @@ def tabulate(record: Record, run: RunOp) -> Table:
     for table in [root, *root.groups.values()]:
         for facts in FACTS:
             table.add(facts(table))
-        table.doubts = [doubt for find in DOUBTS for doubt in find(table)]
+        table.uncertainties = [uncertainty for find in UNCERTAINTY_SOURCES for uncertainty in find(table)]
     if run.groups is None:
         root.groups[None] = root
     return root

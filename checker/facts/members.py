@@ -1,4 +1,4 @@
-"""Who votes, as facts (docs/judging.md, "Changes of membership").
+"""Who votes, as facts (docs/checking.md, "Changes of membership").
 
 `checker.membership` says which roles each host may have.  A quorum has to hold under every configuration that those
 allow, so the doubt is a fact of its own:
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.checker.facts.fact import Doubt, Extent, Fact, Rows
+from onethrone.checker.facts.fact import Extent, Fact, Rows, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Timeline
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
@@ -148,24 +148,24 @@ def facts(table: Table) -> Rows:
             yield Fact("joining", host), Extent.exactly(Intervals([(op.time, until)]))
 
 
-def doubts(table: Table) -> Iterator[Doubt]:
+def uncertainties(table: Table) -> Iterator[Uncertainty]:
     """Yields the times at which it is not known who votes."""
     for since, reason in sorted(changes(table).contradictions, key=lambda pair: pair[0])[:1]:
-        yield Doubt(reason, ("voters", "exit", "wait"), since)
+        yield Uncertainty(reason, ("voters", "exit", "wait"), since)
     if edges := [time for _, extent in table.rows("undecided") for span in extent.may for time in span]:
         error_ns = max(op.time_error or 0 for op in table.events)
-        yield from (Doubt(VOTERS_UNCERTAIN, ("voters",), time - error_ns + 1, time + error_ns) for time in edges)
+        yield from (Uncertainty(VOTERS_UNCERTAIN, ("voters",), time - error_ns + 1, time + error_ns) for time in edges)
 
 
 def reasons(table: Table) -> Iterator[Reason]:
     """Yields why the members are not known at the end, or a change showed nothing."""
     membership = changes(table).membership
-    yield from (doubt.reason for doubt in table.doubts if doubt.reason.code == CONTRADICTED)
+    yield from (uncertainty.reason for uncertainty in table.uncertainties if uncertainty.reason.code == CONTRADICTED)
     for change in membership.undecided[:VIOLATIONS_MAX]:
         silent = membership.not_listing(change)
         why = f"{join_with_and(silent)} had not listed it" if silent else "the system never confirmed it"
         message = f"{_name(change)} was still undecided at the end: {why}"
         yield Reason("change-undecided", message, tuple(dict.fromkeys([change.host, *silent])))
     for host in table.hosts("joining", FOREVER - 1):  # a voter would fail the recovery
-        if membership.possible_roles(host) == {LEARNER} and "convergence" not in table.run.unjudged:
+        if membership.possible_roles(host) == {LEARNER} and "convergence" not in table.run.unchecked:
             yield Reason("never-joined", f"{host} was added as a learner, and never followed anybody", (host,))

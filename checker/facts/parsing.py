@@ -23,11 +23,9 @@ from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op, Process
 from onethrone.checker.schema import (
-    BOUND_MAX_S,
     RESERVED_NAMES,
     SCHEMA,
     UNSORTED_REPORTS,
-    Act,
     Connected,
     CpuWait,
     End,
@@ -54,7 +52,9 @@ from onethrone.checker.schema import (
     Stopped,
     Stored,
     Want,
+    WorkReport,
 )
+from onethrone.checker.units import SECONDS_MAX
 
 _CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "run": RunOp,
@@ -80,7 +80,7 @@ _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
     "recovered": Recovered,
     "cpu-wait": CpuWait,
     "members": Members,
-    "act": Act,
+    "act": WorkReport,
     "lead": Lead,
     "want": Want,
 }
@@ -175,7 +175,7 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
         _check_server(op.process, value, run)
         if kind is not Started:
             _check_group(value.group, run)
-    elif (kind is Act or kind is Lead or kind is Want) and run.ensemble[str(op.process)].role != "candidate":
+    elif (kind is WorkReport or kind is Lead or kind is Want) and run.ensemble[str(op.process)].role != "candidate":
         raise InvalidValue(f"{op.process} reports {op.f!r}, but it is not a candidate in the run's ensemble")
 
 
@@ -224,28 +224,28 @@ def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
 def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
         raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
-    run.unjudged = [*catalog.current_names(run.unjudged, run.promises)]
-    promises = catalog.promises_of(run.election)
-    for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
+    run.unchecked = [*catalog.current_names(run.unchecked, run.custom_guarantees)]
+    guarantees = catalog.guarantees_of(run.election)
+    for key, names in (("unjudged", run.unchecked), ("claimed", run.enforced_opt_ins)):
         for name in names:
-            if name not in catalog.promises():
-                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(promises)}")
-    for name in run.promises:
-        if name in catalog.promises():
+            if name not in catalog.guarantees():
+                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(guarantees)}")
+    for name in run.custom_guarantees:
+        if name in catalog.guarantees():
             raise InvalidValue(f"promises: {name!r} is the name of a built-in promise")
-    run.unjudged += [
+    run.unchecked += [
         name
-        for name, promise in promises.items()
-        if name not in run.unjudged
-        if (promise.opt_in and name not in run.claimed)
-        or (promise.needs_faults and not run.faults_known)
-        or catalog.claimed_as(name) in run.unjudged
+        for name, guarantee in guarantees.items()
+        if name not in run.unchecked
+        if (guarantee.opt_in and name not in run.enforced_opt_ins)
+        or (guarantee.needs_faults and not run.faults_known)
+        or catalog.declared_as(name) in run.unchecked
     ]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)
     _check_quorum(run)
-    if run.faults_known and (run.bounds.convergence_s is None or run.bounds.stepping_down_s is None):
+    if run.faults_known and (run.deadlines.convergence_s is None or run.deadlines.stepping_down_s is None):
         _check_settings(run)
 
 
@@ -294,8 +294,8 @@ def _check_settings(run: RunOp) -> None:
         if value <= 0:
             raise InvalidValue(f"settings.{name} has to be more than 0, not {value}")
     ticks = 4 * max(run.settings.init_limit, run.settings.sync_limit) + 2  # no fewer than any bound has
-    if ticks * run.settings.tick_ms + run.settings.max_notification_interval_ms > BOUND_MAX_S * 1000:
-        raise InvalidValue(f"settings: a bound that follows from them is above {BOUND_MAX_S} s; give shorter times")
+    if ticks * run.settings.tick_ms + run.settings.max_notification_interval_ms > SECONDS_MAX * 1000:
+        raise InvalidValue(f"settings: a bound that follows from them is above {SECONDS_MAX} s; give shorter times")
 
 
 def _check_members(group: str, members: list[str], run: RunOp) -> None:
@@ -368,7 +368,7 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
 
 
 def _needs_epochs(run: RunOp) -> bool:
-    return run.lease is None and run.replication is None and "unique-leader" not in run.unjudged
+    return run.lease is None and run.replication is None and "unique-leader" not in run.unchecked
 
 
 def _check_fault(fault: FaultOp, f: str, run: RunOp) -> None:

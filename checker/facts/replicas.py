@@ -1,4 +1,4 @@
-"""Who the primary is, and which replicas could replace it, as facts (docs/judging.md, "Primaries").
+"""Who the primary is, and which replicas could replace it, as facts (docs/checking.md, "Primaries").
 
 The model.  In a run with `replication`, one member at a time is the primary.  It is *lost* while it is offline, does
 not lead, or is cut off from enough deciders to depose it.
@@ -32,7 +32,7 @@ from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Rows
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span, Timeline, sweep, union
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.schema import Replication
+from onethrone.checker.replication import Replication
 
 KINDS: Final = ("primary", "caught-up", "standby", "diverged")
 POLL_NS: Final = 2_000_000_000
@@ -86,11 +86,13 @@ def _leads_since(table: Table, host: str, time: int) -> int:
 @derived
 def lost(table: Table, host: str) -> Intervals:
     """Returns when a member is lost, if it is the primary."""
-    deciders = table.run.deciders
-    needed = max(1, min(len(deciders), table.run.deciders_needed))
-    cuts = sweep({other: _bad_link(table, host, other, "drops") for other in deciders}, len)
+    coordinators = table.run.coordinators
+    needed = max(1, min(len(coordinators), table.run.coordinators_needed))
+    dropped_links = sweep({other: _bad_link(table, host, other, "drops") for other in coordinators}, len)
     offline = table.when("down", "paused", "stopping", of=host).may
-    return (ALWAYS - table.when("leads", of=host).recorded) | offline | cuts.where(lambda count: count >= needed)
+    return (
+        (ALWAYS - table.when("leads", of=host).recorded) | offline | dropped_links.where(lambda count: count >= needed)
+    )
 
 
 def _bad_link(table: Table, host: str, other: str, *kinds: str) -> Intervals:
@@ -114,7 +116,7 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     """When a member is `caught-up` and a `standby`, if the other is the primary."""
     following, away = _following(table, host, primary), lost(table, primary)
     impaired = table.when(*IMPAIRING, of=host).may
-    watchers = frozenset(() if settings.holds_lock else table.run.deciders) - {primary}
+    watchers = frozenset(() if settings.holds_lock else table.run.coordinators) - {primary}
     restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
     setbacks = impaired | Intervals((until, until + 1) for _, until in restarts if until < FOREVER)
     hindered = setbacks | _bad_link(table, host, primary, *ON_LINKS)
@@ -138,14 +140,14 @@ def _may_diverge(table: Table, settings: Replication, host: str, promoted_at: in
     before = promoted_at - 1
     if not (old := primaries(table).at(before)):
         return False
-    is_cut = any(before in _bad_link(table, host, other, *ON_LINKS) for other in _others(table, old))
-    could_be_chosen = before in _as_replica(table, settings, host, old)["caught-up"] and not is_cut
+    has_bad_link = any(before in _bad_link(table, host, other, *ON_LINKS) for other in _others(table, old))
+    could_be_chosen = before in _as_replica(table, settings, host, old)["caught-up"] and not has_bad_link
     is_passed_over = settings.synchronous or host in settings.ineligible
     return not could_be_chosen or is_passed_over or before in table.when("leads", of=old).recorded
 
 
 def _others(table: Table, host: str) -> Iterator[str]:
-    return (other for other in (*table.run.voters, *table.run.deciders) if other != host)
+    return (other for other in (*table.run.voters, *table.run.coordinators) if other != host)
 
 
 def _rejoined_at(table: Table, host: str, time: int) -> int:

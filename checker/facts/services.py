@@ -1,4 +1,4 @@
-"""Services, and whom their failures put in doubt (docs/judging.md, "Services").
+"""Services, and whom their failures put in doubt (docs/checking.md, "Services").
 
 The model.  A host with the role `service` runs something beside the servers, such as a proxy.  No promise is about it.
 Its *users* are the hosts that depend on it or were seen to connect to it, also through other services.
@@ -24,7 +24,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Doubt, Extent, Fact, Rows
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Extent, Fact, Rows, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import join_with_and, plural
@@ -56,7 +56,9 @@ def users(table: Table, host: str) -> frozenset[str]:
     run, found = table.run, {host}
     uses = {(op.value.host, op.value.to) for op in table.ops("connected")}
     uses.update((candidate, voter) for candidate in run.candidates for voter in run.voters)
-    uses.update((voter, decider) for voter in run.voters for decider in run.deciders if decider in run.services)
+    uses.update(
+        (voter, coordinator) for voter in run.voters for coordinator in run.coordinators if coordinator in run.services
+    )
     for service, entry in run.services.items():
         uses.update((user, service) for user in (run.ensemble if entry.used_by is None else entry.used_by))
     while more := {user for user, used in uses if used in found} - found:
@@ -64,13 +66,13 @@ def users(table: Table, host: str) -> frozenset[str]:
     return frozenset(found)
 
 
-def doubts(table: Table) -> Iterator[Doubt]:
+def uncertainties(table: Table) -> Iterator[Uncertainty]:
     """Applies the rules."""
     run = table.run
-    bound_ns = run.lease.takeover_ns if run.lease else run.convergence_ns
+    deadline_ns = run.lease.failover_deadline_ns if run.lease else run.convergence_ns
     for reason, times, hosts in _failures(table):
-        for since, until in Intervals((since, min(FOREVER, until + bound_ns)) for since, until in times):
-            yield Doubt(reason, ("exit", "wait"), since, until, hosts)
+        for since, until in Intervals((since, min(FOREVER, until + deadline_ns)) for since, until in times):
+            yield Uncertainty(reason, ("exit", "wait"), since, until, hosts)
 
 
 def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] | None]]:
@@ -78,7 +80,7 @@ def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] 
     for fact, extent in table.rows("service-down"):
         reason = Reason("service-exited", f"the service {names.get(fact.host, fact.host)} had exited by itself")
         yield reason, extent.may, users(table, fact.host) if fact.host in names else None
-    names = {host: name for host, name in names.items() if host not in table.run.deciders}
+    names = {host: name for host, name in names.items() if host not in table.run.coordinators}
     for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS) if names else ():
         for service, user in ((fact.host, fact.peer or fact.host), (fact.peer, fact.host)):
             if service in names and user in users(table, service):
@@ -92,7 +94,9 @@ def reasons(table: Table) -> Iterator[Reason]:
     loops = {name: loop for name, loop in loops.items() if loop.uses_servers}
     if len(loops) > 1 or any(not loop.succeeded for loop in loops.values()):
         advice = "see why in services/, or leave out what the cluster does not need with `profiles: [unused]`"
-        problem = f"{join_with_and(list(loops))} never stayed up, so {table.run.subject} ran without their users"
+        problem = (
+            f"{join_with_and(list(loops))} never stayed up, so {table.run.cluster_under_test} ran without their users"
+        )
         yield Reason("never-stayed-up", f"{problem}; {advice}")
 
 

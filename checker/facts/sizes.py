@@ -1,4 +1,4 @@
-"""Which faults are too small to excuse anything (docs/judging.md, "Small, gray, down").
+"""Which faults are too small to excuse anything (docs/checking.md, "Small, gray, down").
 
 The model.  A fault that disturbs a link, a clock, a disk or a CPU may state its `Size`.  The sizes of the faults on one
 of these add up.  While the sum is within the limits below, those effects are *small*: the checkers
@@ -57,10 +57,10 @@ def is_small(size: Size, detection_ns: int) -> bool:
     )
 
 
-def added_ns(size: Size, bound_ns: int) -> int:
+def added_ns(size: Size, deadline_ns: int) -> int:
     """Returns what small faults of this size can add to a wait that has this bound."""
     lost_s = LOST_SYN_S if size.loss else 0.0
-    return round((lost_s + TRIPS * size.delay_s) * 1e9 + size.drift * bound_ns)
+    return round((lost_s + TRIPS * size.delay_s) * 1e9 + size.drift * deadline_ns)
 
 
 def small_sum(faults: Collection[Fault], run: RunOp) -> Size | None:
@@ -140,6 +140,6 @@ def _maximum(sizes: Collection[Size]) -> Size:
     return Size(max(one.loss for one in sizes), max(one.delay_s for one in sizes), max(one.drift for one in sizes))
 
 
-def allowed_ns(table: Table, bound_ns: int, since: int, until: int) -> int:
+def allowed_ns(table: Table, deadline_ns: int, since: int, until: int) -> int:
     """Returns the most that small faults can add to a wait that has this bound, between these times.  All are in ns."""
-    return max(added_ns(size, bound_ns) for _, _, size in _greatest(table.root).within(since, until + 1))
+    return max(added_ns(size, deadline_ns) for _, _, size in _greatest(table.root).within(since, until + 1))

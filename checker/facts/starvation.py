@@ -1,4 +1,4 @@
-"""Hosts that were short of CPU time, as facts (docs/judging.md, "Starved hosts").
+"""Hosts that were short of CPU time, as facts (docs/checking.md, "Starved hosts").
 
 The model.  A *period* lasts from a host's `starved` to its `recovered`.  The host may have lost all of it, and is known
 to have lost only the first part:
@@ -116,9 +116,9 @@ def notes(table: Table) -> list[str]:
         longest_ns = max(period.reported_ns or 0 for period in own)
         late = f"; late by up to {seconds(longest_ns)} s" if longest_ns else ""
         frequency = "once" if len(own) == 1 else plural(len(own), "time")
-        excuse, role = ("its delays are", "candidate") if host in table.run.candidates else ("that time is", "server")
+        what, role = ("its delays are", "candidate") if host in table.run.candidates else ("that time is", "server")
         sentences.append(
             f"{host} was starved of CPU time for {seconds(total_ns)} s ({frequency}{late}); "
-            f"{excuse} not held against its {role}"
+            f"{what} not held against its {role}"
         )
     return sentences

@@ -1,8 +1,8 @@
-"""The table of facts: all that a promise may know about a run (docs/judging.md, "The model").
+"""The table of facts: all that a promise may know about a run (docs/checking.md, "The model").
 
 The model.  Each `Fact` *surely* holds at some times, and *may* hold at more.  Clock errors, faults without an answer
-and starved hosts only move these two apart.  What cannot be put that way, such as lost reports, is a `Doubt`: a span of
-time in which certain proofs do not count.
+and starved hosts only move these two apart.  What cannot be put that way, such as lost reports, is a `Uncertainty`: a
+span of time in which certain proofs do not count.
 
     ops                  invoke    ok     n1 LOOKING ± error     invoke    ok
     n1 is cut off  may     |-----------------------------------------------|
@@ -27,7 +27,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from operator import attrgetter
 from typing import Any, TypeVar, cast
 
-from onethrone.checker.facts.fact import Doubt, Extent, Fact, Proof, Rows, View
+from onethrone.checker.facts.fact import Extent, Fact, Proof, Rows, Uncertainty, View
 from onethrone.checker.facts.faults import Fault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Timeline, sweep
 from onethrone.checker.facts.record import Record
@@ -77,7 +77,7 @@ class Table:
         self.group: str | None = None
         self.root = self
         self.groups: dict[str | None, Table] = {}
-        self.doubts: list[Doubt] = []
+        self.uncertainties: list[Uncertainty] = []
         self.cache: dict[object, Any] = {}
         self._facts: dict[str, dict[Fact, Extent]] = defaultdict(dict)
         self._unions: dict[object, Extent] = {}
@@ -117,10 +117,16 @@ class Table:
         """Returns, for every instant, a function of the facts of these kinds that hold then."""
         return sweep({fact: extent.seen(view) for fact, extent in self.rows(*kinds)}, function)
 
-    def doubt(self, proofs: Collection[Proof], hosts: Collection[str], since: int, until: int) -> Doubt | None:
+    def uncertainty(
+        self, proofs: Collection[Proof], hosts: Collection[str], since: int, until: int
+    ) -> Uncertainty | None:
         """Returns the first doubt about such a proof that touches a span; None if the proof stands."""
-        near = (doubt for doubt in self.doubts if doubt.since <= until and since < doubt.until)
-        return next((doubt for doubt in near if doubt.concerns(proofs, hosts)), None)
+        near = (
+            uncertainty
+            for uncertainty in self.uncertainties
+            if uncertainty.since <= until and since < uncertainty.until
+        )
+        return next((uncertainty for uncertainty in near if uncertainty.concerns(proofs, hosts)), None)
 
     # ---- ops ----
 
@@ -221,7 +227,7 @@ class Table:
         return min([ended_at, *(ours or [op.time for op in stops])])  # early versions did not mark their stops
 
     @functools.cached_property
-    def judged_until(self) -> int:
+    def checked_until(self) -> int:
         """The time after which no bound runs."""
         return min(self.horizon, self.stopping_at)
 

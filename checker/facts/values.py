@@ -246,10 +246,10 @@ def final_reads(table: Table) -> list[Listing]:
 @derived
 def last_reads(table: Table) -> dict[str, list[Listing]]:
     """Returns them by server, without those of a test's checkpoint that more faults followed."""
-    storm = max((op.index for op in table.ops("phase") if op.value.phase == "storm"), default=-1)
+    fault_phase_index = max((op.index for op in table.ops("phase") if op.value.phase == "storm"), default=-1)
     reads: dict[str, list[Listing]] = {}
     for read in final_reads(table):
-        if read.answer.index > storm:
+        if read.answer.index > fault_phase_index:
             reads.setdefault(str(read.answer.server), []).append(read)
     return reads
 
@@ -303,7 +303,7 @@ def count_exposed(table: Table, ops: Iterable[Op], *, before_ns: int = 0, after_
     """
     spans = []
     for fault in table.faults:
-        if fault.started and not fault.met_nothing:
+        if fault.started and not fault.had_no_effect:
             last = fault.stopped if fault.disturbs_servers else fault.started
             spans.append((fault.started.time - before_ns, last.time + after_ns + 1 if last else FOREVER))
     times = sorted([op.time for op in ops])

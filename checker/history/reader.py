@@ -4,13 +4,14 @@
     anywhere else is an error.  So is a truncated first line, since nothing then shows that the file is a history.
 2.  Any other line that is not an op raises a `HistoryError` with file and line.  Nothing is skipped silently.
 3.  Indexes increase.  A gap means that lines were removed: the reader counts them in `History.missing` and describes
-    them in `History.notes`, and the verdict is at best `unknown`.
+    them in `History.notes`, and the verdict is at best `inconclusive`.
 4.  A history is a regular file.  A gzip file is decompressed as it is read, and is refused as soon as it expands more
     than `RATIO_MAX` times, which guards against decompression bombs.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import gzip
 import os
@@ -21,6 +22,7 @@ from itertools import chain
 from pathlib import Path
 from typing import IO, cast
 
+from onethrone import _old_files, _old_names
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, decode_lines, describe_json_error
 
 LINE_BYTES_MAX = 16 << 20
@@ -117,6 +119,22 @@ def _share_read(file: IO[bytes]) -> float:
     return min(1.0, os.lseek(file.fileno(), 0, os.SEEK_CUR) / max(1, os.fstat(file.fileno()).st_size))
 
 
+def _with_current_names(ops: list[Op]) -> list[Op]:
+    """Translates the names that guarantees, fault types and scenarios had in release 0.5, in place."""
+    for op in ops:
+        if op.process == "nemesis":
+            op.f = _old_names.FAULT_TYPES.get(op.f, op.f)
+            _upgrade_value(op, "nemesis op")
+        elif op.f == "run" and op.process == "controller":
+            _upgrade_value(op, "run op")
+    return ops
+
+
+def _upgrade_value(op: Op, file_format: str) -> None:
+    with contextlib.suppress(_old_files.BothNames):  # no release writes both, and an unknown name does no harm
+        _old_files.upgrade(op.value, file_format)
+
+
 class History(Iterable[Op]):
     """The history file at `path`, read as a stream: `for op in read(path)`.
 
@@ -159,12 +177,12 @@ class History(Iterable[Op]):
                         )
                     continue
                 whole, tail = b"".join((tail, memoryview(chunk)[:end])), bytearray(chunk[end:])
-                ops = self._decode(whole, line)
+                ops = _with_current_names(self._decode(whole, line))
                 line += len(ops)
                 last_index = self._check_indexes(ops, last_index, line - len(ops))
                 yield ops
             if tail:
-                ops = self._decode_last(bytes(tail), line)
+                ops = _with_current_names(self._decode_last(bytes(tail), line))
                 self._check_indexes(ops, last_index, line)
                 yield ops
 

@@ -1,4 +1,4 @@
-"""The promises of an election through a lease (docs/judging.md, "Leases").
+"""The promises of an election through a lease (docs/checking.md, "Leases").
 
 *Candidates* compete for a lease, and lead by acting.  The voters are only their *store*, if they have one.
 `checker.facts.candidates` adds the facts about them to the table, and the rest is derived here:

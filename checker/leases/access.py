@@ -1,4 +1,4 @@
-"""Who can take the lease, and from when (docs/judging.md, "takeover").
+"""Who can take the lease, and from when (docs/checking.md, "failover").
 
 The rules:
 
@@ -25,9 +25,9 @@ from typing import NamedTuple
 
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.conditions import NOBODY, UNSIZED, Conditions, Hosts, conditions, converged
+from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.fact import ON_HOSTS, SLOWING, Fact, View
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Timeline, union
-from onethrone.checker.facts.names import BACKOFF_MAX_NS
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.schema import RunOp
@@ -138,7 +138,9 @@ def _boots(table: Table, faults: View, host: str) -> list[Op]:
     starts = table.by_host("started")[host]
     if faults == "may":
         return starts
-    due = (serving(table, faults) & access(table, faults).where(lambda now: host in now.able)) - table.when("acts").may
+    due = (serving(table, faults) & access(table, faults).where(lambda now: host in now.able)) - table.when(
+        "working"
+    ).may
     return [*starts[:1], *(op for previous, op in pairwise(starts) if due.gaps(previous.time, op.time))]
 
 
@@ -149,6 +151,8 @@ def ready_at(table: Table, faults: View, host: str, since: int) -> int:
     position = bisect_right(starts, since, key=attrgetter("latest"))
     last_and_next = [op.latest for op in starts[max(0, position - 1) : position + 1]]
     boots = (
-        time + table.run.boot_deadline_ns for time in last_and_next if time <= retries_at + lease_of(table).takeover_ns
+        time + table.run.boot_deadline_ns
+        for time in last_and_next
+        if time <= retries_at + lease_of(table).failover_deadline_ns
     )
     return max([retries_at, *boots])

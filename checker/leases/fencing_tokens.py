@@ -1,4 +1,4 @@
-"""Promise `fencing-tokens`: each leadership has its own token, and tokens rise (docs/judging.md, "fencing-tokens").
+"""Promise `fencing-tokens`: each leadership has its own token, and tokens rise (docs/checking.md, "fencing-tokens").
 
 A resource that refuses tokens below the greatest it has seen is safe from a stale leader (Kleppmann, "How to do
 distributed locking", 2016).  That works only if two rules hold:
@@ -24,11 +24,11 @@ from onethrone.checker.facts.forgetting.breaches import store_losses
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
-from onethrone.checker.interface import Promise, ViolationType
+from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.leases.leaderships import Leadership, leaderships
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, not_reported, seconds
-from onethrone.checker.wording import Phrases, PromiseSummary, name_servers
+from onethrone.checker.wording import GuaranteeSummary, Phrases, name_servers
 
 DATA_LOST = Reason("store-lost-data", "the store had lost data, and with it perhaps its last token")
 
@@ -51,11 +51,13 @@ class _Fence:
         greatest = self._greatest[position - 1] if position else leadership
         return greatest if _token(greatest) > _token(leadership) else None
 
-    def refused_acts(self, leadership: Leadership) -> int:
+    def refused_work_reports(self, leadership: Leadership) -> int:
         """Counts the acts that surely came after one with a greater token."""
-        refused = [self.refuses(leadership, earliest(act)) is not None for act in leadership.acts]
+        refused = [self.refuses(leadership, earliest(report)) is not None for report in leadership.work_reports]
         folded = (
-            act.value.folded for act, both in zip(leadership.acts[1:], pairwise(refused), strict=True) if all(both)
+            report.value.folded
+            for report, both in zip(leadership.work_reports[1:], pairwise(refused), strict=True)
+            if all(both)
         )
         return sum(refused) + sum(folded)
 
@@ -64,24 +66,24 @@ def check(table: Table) -> Result:
     """Judges the leaderships that have a token."""
     with_tokens = [leadership for leadership in leaderships(table) if leadership.token is not None]
     if not with_tokens:
-        return not_reported(PROMISE.name, "no candidate printed a token")
-    findings, fence, reasons = Findings(table, PROMISE.name), _Fence(with_tokens), []
+        return not_reported(GUARANTEE.name, "no candidate printed a token")
+    findings, fence, reasons = Findings(table, GUARANTEE.name), _Fence(with_tokens), []
     holders: dict[int, dict[str, Leadership]] = {}
     for one in _first_claims(with_tokens):
         token, host, length_ns = _token(one), one.host, one.lasted - one.begun
         holders.setdefault(token, {}).setdefault(host, one)
         if earlier := next((other for other in holders[token].values() if other.host != host), None):
-            _accuse(table, findings, TOKEN_REUSED, f"which {earlier.host} had used", earlier, one)
+            _report_violation(table, findings, TOKEN_REUSED, f"which {earlier.host} had used", earlier, one)
         elif one.asked and (earlier := fence.refuses(one, earliest(one.asked))):
             clause = f"although {earlier.host} had used {earlier.token} before {host} began to compete"
-            _accuse(table, findings, TOKEN_DECREASED, clause, earlier, one)
+            _report_violation(table, findings, TOKEN_DECREASED, clause, earlier, one)
         elif length_ns > lease_of(table).tail_ns and (earlier := fence.refuses(one, one.begun)):
             message = (
                 f"{host} acted with the fencing token {token} for {seconds(length_ns)} s "
                 f"after {earlier.host} had used {earlier.token}, but may have won it earlier"
             )
             reasons.append(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
-    stats = {"tokens": len(holders), "fenced_acts": sum(map(fence.refused_acts, with_tokens))}
+    stats = {"tokens": len(holders), "fenced_work_reports": sum(map(fence.refused_work_reports, with_tokens))}
     is_tested = len({leadership.host for leadership in with_tokens}) > 1
     return findings.result(stats, reasons, "" if is_tested else "only one candidate acted with a token")
 
@@ -94,18 +96,18 @@ def _first_claims(with_tokens: Sequence[Leadership]) -> list[Leadership]:
     return list(firsts.values())
 
 
-def _accuse(
+def _report_violation(
     table: Table, findings: Findings, kind: ViolationType, clause: str, earlier: Leadership, later: Leadership
 ) -> None:
     message = f"{later.host} acted with the fencing token {later.token}, {clause}"
     asked = later.asked if kind is TOKEN_DECREASED else None
-    ops = [op.index for op in (earlier.acts[0], later.acts[0], asked) if op]
+    ops = [op.index for op in (earlier.work_reports[0], later.work_reports[0], asked) if op]
     numbers = {"token": later.token, "previous_token": earlier.token if asked else None}
     finding = findings.new(kind, message, ops, [earlier.host, later.host], later.begun, **numbers)
     finding.leader = later.host
-    is_excused = store_losses(table).touches(-FOREVER, later.begun) and not lease_of(table).strict
+    is_explained = store_losses(table).touches(-FOREVER, later.begun) and not lease_of(table).strict
     # A missing line may show that the lower token was won earlier, but cannot undo a shared one.
-    findings.append(finding, ["presence", "absence"] if asked else ["presence"], DATA_LOST if is_excused else None)
+    findings.append(finding, ["presence", "absence"] if asked else ["presence"], DATA_LOST if is_explained else None)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -119,8 +121,8 @@ def _lower_token(of: Phrases) -> str:
     return f"{name_servers([of.worst.leader or ''])} took over with a lower fencing token, {_worst_token(of)}"
 
 
-def _unharmed(summary: PromiseSummary) -> str:
-    overlapped = summary.results["mutual-exclusion"].status == "invalid"
+def _unharmed(summary: GuaranteeSummary) -> str:
+    overlapped = summary.results["mutual-exclusion"].status == "failed"
     return "The tokens were in order, so a fence would have refused the old holder." if overlapped else ""
 
 
@@ -128,7 +130,7 @@ TOKEN_REUSED = ViolationType(
     code="token-reused",
     severity="high",
     title="two candidates had the same fencing token",
-    damage=lambda of: f"{of.worst_servers} acted with the same fencing token, {_worst_token(of)}",
+    impact=lambda of: f"{of.worst_servers} acted with the same fencing token, {_worst_token(of)}",
     rank=10,
 )
 
@@ -136,19 +138,19 @@ TOKEN_DECREASED = ViolationType(
     code="token-decreased",
     severity="high",
     title="a new leader had a lower fencing token",
-    damage=_lower_token,
+    impact=_lower_token,
     rank=20,
 )
 
 
-PROMISE = Promise(
+GUARANTEE = Guarantee(
     name="fencing-tokens",
     statement="Each leadership has a token of its own, higher than those before it.",
     category="safety",
     check=check,
     election=THROUGH_LEASE,
     violation_types=(TOKEN_REUSED, TOKEN_DECREASED),
-    stat_labels={"fenced_acts": "late acts that a fence would refuse"},
+    stat_labels={"fenced_work_reports": "late acts that a fence would refuse"},
     held=lambda summary: f"each of {plural(summary.result.stats['tokens'], 'fencing token')} had one holder",
     unharmed=_unharmed,
 )

@@ -31,23 +31,25 @@ def observed(table: Table) -> Intervals:
     """Returns the time from the first act to our shutdown.  A history without an end may lack its last acts."""
     known_until = table.record.known_until or table.horizon
     until = min(table.shutdown_at, table.last_time, FOREVER if table.end else known_until - FOLDED_MAX_NS)
-    return Intervals((act.time, until) for act in table.ops("act")[:1])
+    return Intervals((report.time, until) for report in table.ops("act")[:1])
 
 
 @derived
 def outages(table: Table) -> Intervals:
     """Returns when nobody acted."""
-    return observed(table) - table.when("acts").recorded
+    return observed(table) - table.when("working").recorded
 
 
 def stats(table: Table) -> dict[str, Any]:
     """Returns the figures for `Result.stats`."""
-    own = [one for one in leaderships(table) if observed(table).touches(one.acts[0].time, one.acts[0].time)]
-    takeovers = [new.acts[0] for old, new in pairwise(own) if old.host != new.host]
+    own = [
+        one for one in leaderships(table) if observed(table).touches(one.work_reports[0].time, one.work_reports[0].time)
+    ]
+    holder_changes = [new.work_reports[0] for old, new in pairwise(own) if old.host != new.host]
     figures: dict[str, Any] = {
-        "takeovers": len(takeovers),
-        "failovers": sum(_is_failover(table, one.acts[0]) for one in own),
-        "takeover_times_s": [seconds(_outage_before_ns(table, act)) for act in takeovers[:TIMES_MAX]],
+        "holder_changes": len(holder_changes),
+        "failovers": sum(_is_failover(table, one.work_reports[0]) for one in own),
+        "holder_change_times_s": [seconds(_outage_before_ns(table, report)) for report in holder_changes[:TIMES_MAX]],
     }
     for since, _ in observed(table):
         started_at = min([since, *(op.time for op in table.ops("started") if op.process in table.run.candidates)])
@@ -63,13 +65,13 @@ def _states(table: Table) -> dict[str, Intervals]:
         "led": observed(table) - idle,
         "waiting": idle - hindered,
         "faulted": hindered - changing - expected(table).where(),
-        "excused": hindered & changing,
+        "explained": hindered & changing,
         "unobserved": (hindered - changing) & expected(table).where(),
     }
 
 
-def _outage_before_ns(table: Table, act: Op) -> int:
-    began = act.time - (act.value.window_ns if lease_of(table).probed else 0)
+def _outage_before_ns(table: Table, report: Op) -> int:
+    began = report.time - (report.value.window_ns if lease_of(table).probed else 0)
     return Intervals(outages(table).overlapping(began - 1, began)).length_ns
 
 

@@ -46,7 +46,7 @@ class Leadership:
     """Consecutive acts of one candidate as the leader.  Times are nanoseconds of the run."""
 
     host: str
-    acts: list[Op]
+    work_reports: list[Op]
     position: int
     """The position of its first act among the sorted ops."""
     token: int | None = None
@@ -64,12 +64,12 @@ class Leadership:
     @cached_property
     def begun(self) -> int:
         """The time by which it had surely begun."""
-        return min(act.latest for act in self.acts)
+        return min(report.latest for report in self.work_reports)
 
     @cached_property
     def lasted(self) -> int:
         """The time until which it surely lasted."""
-        return max(map(earliest, self.acts))
+        return max(map(earliest, self.work_reports))
 
     @property
     def announced(self) -> bool:
@@ -84,20 +84,24 @@ def leaderships(table: Table) -> list[Leadership]:
 
 
 @derived
-def acting(table: Table, host: str) -> Intervals:
+def working(table: Table, host: str) -> Intervals:
     """Returns when a candidate was seen to act, as its lane shows it.  No verdict depends on this."""
-    acts = table.by_host("act")[host]
-    paces_ns = [(act.time - last.time) // (act.value.folded + 1) for last, act in pairwise(acts) if act.value.folded]
+    work_reports = table.by_host("act")[host]
+    paces_ns = [
+        (report.time - last.time) // (report.value.folded + 1)
+        for last, report in pairwise(work_reports)
+        if report.value.folded
+    ]
     silence_ns = max([SILENCE_NS, *(2 * pace_ns for pace_ns in paces_ns[-1:])])
     return Intervals(
-        (last.time if act.value.folded or act.time - last.time <= silence_ns else act.time, act.time + 1)
-        for last, act in pairwise(acts[:1] + acts)
+        (last.time if report.value.folded or report.time - last.time <= silence_ns else report.time, report.time + 1)
+        for last, report in pairwise(work_reports[:1] + work_reports)
     )
 
 
 def has_moved(table: Table) -> bool:
     """Whether two candidates acted before our shutdown."""
-    return len({one.host for one in leaderships(table) if one.acts[0].time < table.shutdown_at}) > 1
+    return len({one.host for one in leaderships(table) if one.work_reports[0].time < table.shutdown_at}) > 1
 
 
 def leaderships_of(lease: LeaseTerms, ops: Sequence[Op]) -> list[Leadership]:
@@ -112,13 +116,13 @@ def leaderships_of(lease: LeaseTerms, ops: Sequence[Op]) -> list[Leadership]:
 
 
 def _last_time(leadership: Leadership) -> int:
-    return leadership.acts[-1].time
+    return leadership.work_reports[-1].time
 
 
-def _silence_ns(previous: Op, act: Op, lease: LeaseTerms) -> int:
+def _silence_ns(previous: Op, report: Op, lease: LeaseTerms) -> int:
     """The length of the silence between two consecutive acts of a host; 0 if there is none."""
-    gap_ns = act.time - previous.time
-    return gap_ns if not act.value.folded and gap_ns > lease.pace_ns else 0
+    gap_ns = report.time - previous.time
+    return gap_ns if not report.value.folded and gap_ns > lease.pace_ns else 0
 
 
 def _by_own_lines(host: str, ops: Sequence[Op], lease: LeaseTerms) -> list[Leadership]:
@@ -140,16 +144,16 @@ def _by_own_lines(host: str, ops: Sequence[Op], lease: LeaseTerms) -> list[Leade
             token = lead.value.token if lead else None
             own.append(Leadership(host, [], position, token, lead, asked, claims, resumed=not has_ended))
             has_ended, lead = False, None
-        own[-1].acts.append(op)
+        own[-1].work_reports.append(op)
         if op.value.token is not None:
             own[-1].token = op.value.token
     return own
 
 
-def _continues(leadership: Leadership, act: Op, lease: LeaseTerms) -> bool:
-    if None not in (leadership.token, act.value.token) and leadership.token != act.value.token:
+def _continues(leadership: Leadership, report: Op, lease: LeaseTerms) -> bool:
+    if None not in (leadership.token, report.value.token) and leadership.token != report.value.token:
         return False
-    silence_ns = _silence_ns(leadership.acts[-1], act, lease)
+    silence_ns = _silence_ns(leadership.work_reports[-1], report, lease)
     if lease.probed:
         return not silence_ns
     # A store that forgets may issue the same token again, so its token does not show that a leadership goes on.
@@ -165,18 +169,24 @@ def _divide(
         return [leadership]
     parts = [
         Leadership(
-            leadership.host, leadership.acts[:1], leadership.position, asked=leadership.asked, claims=leadership.claims
+            leadership.host,
+            leadership.work_reports[:1],
+            leadership.position,
+            asked=leadership.asked,
+            claims=leadership.claims,
         )
     ]
-    for previous, act in pairwise(leadership.acts):
-        if _silence_ns(previous, act, lease):
+    for previous, report in pairwise(leadership.work_reports):
+        if _silence_ns(previous, report, lease):
             first = bisect_right(by_end, previous.time, key=_last_time)
-            ended = by_end[first : bisect_left(by_end, act.time, key=_last_time)]
-            after = -1 if leadership.resumed and previous is leadership.acts[0] else leadership.position
+            ended = by_end[first : bisect_left(by_end, report.time, key=_last_time)]
+            after = -1 if leadership.resumed and previous is leadership.work_reports[0] else leadership.position
             if rivals := [other for other in ended if other.host != leadership.host and other.position > after]:
-                within = next((rival for rival in rivals if previous.time < rival.acts[0].time < act.time), None)
-                parts.append(
-                    Leadership(leadership.host, [], positions[act.index], claims=leadership.claims, unclear=within)
+                within = next(
+                    (rival for rival in rivals if previous.time < rival.work_reports[0].time < report.time), None
                 )
-        parts[-1].acts.append(act)
+                parts.append(
+                    Leadership(leadership.host, [], positions[report.index], claims=leadership.claims, unclear=within)
+                )
+        parts[-1].work_reports.append(report)
     return parts

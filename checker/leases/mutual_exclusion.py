@@ -1,4 +1,4 @@
-"""Promise `mutual-exclusion`: no two candidates act at once (docs/judging.md, "mutual-exclusion").
+"""Promise `mutual-exclusion`: no two candidates act at once (docs/checking.md, "mutual-exclusion").
 
 Two leaderships overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
 
@@ -7,7 +7,7 @@ Two leaderships overlap if each had surely begun before the other surely ended. 
     overlap                |<----------->|
 
 A leadership may go on through a silence, so the length that we report counts only the *spans* in which both acted.
-An overlap within the tolerance is only counted.  One that `checker.leases.excuses` covers is a *limit*, unless
+An overlap within the tolerance is only counted.  One that `checker.leases.allowances` covers is a *limit*, unless
 the run is `strict`.  Any other is a violation.  Both need all lines of the two, since a `lead` may be among them.
 Callbacks that say "I stopped" play no part: in most bugs of this kind, none comes in time.
 
@@ -35,12 +35,12 @@ from onethrone.checker.facts.intervals import FOREVER, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Promise, ViolationType, by_number
-from onethrone.checker.leases.excuses import EXCUSES, Judgment, judge
-from onethrone.checker.leases.leaderships import NEVER_MOVED, Leadership, acting, has_moved, leaderships
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.leases.allowances import ALLOWANCES, Allowance, allowance_for
+from onethrone.checker.leases.leaderships import NEVER_MOVED, Leadership, has_moved, leaderships, working
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, format_age, format_duration, seconds
-from onethrone.checker.wording import PromiseSummary
+from onethrone.checker.wording import GuaranteeSummary
 
 LINE_DELAY_NS = 200_000_000
 """Maximum time by which a line can be late on a host that reports no stall."""
@@ -99,19 +99,21 @@ def _pairs(leaderships: Sequence[Leadership]) -> Iterator[Overlap]:
 
 def check(table: Table) -> Result:
     """Judges the overlaps, and lists those that are limits."""
-    lease, findings = lease_of(table), Findings(table, PROMISE.name, rests_on_timing=True)
-    turns, limits = _doubt_about_turns(table), []
-    for overlap, judgment in _suspects(table):
+    lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
+    turns, limits = _uncertainty_about_turns(table), []
+    for overlap, allowance in _suspects(table):
         if turns and overlap.may_be_turns:
             continue
-        finding = _describe(table, overlap, judgment, findings)
-        is_certain = not (judgment.doubt or table.doubt(["absence"], overlap.hosts, overlap.since, overlap.until))
-        if judgment.excuse and is_certain and not lease.strict:
+        finding = _describe(table, overlap, allowance, findings)
+        is_certain = not (
+            allowance.uncertainty or table.uncertainty(["absence"], overlap.hosts, overlap.since, overlap.until)
+        )
+        if allowance.explained_by and is_certain and not lease.strict:
             limits.append(finding)
         else:
-            findings.append(finding, ("presence", "absence"), None if lease.strict else judgment.doubt)
-    late_acts = () if findings.count else _doubts_about_late_acts(table)
-    reasons = [turns] if turns else [*_doubts(leaderships(table)), *late_acts]
+            findings.append(finding, ("presence", "absence"), None if lease.strict else allowance.uncertainty)
+    late_work_reports = () if findings.count else _uncertainties_about_late_reports(table)
+    reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
     result = findings.result(_stats(table, limits), reasons, "" if has_moved(table) else NEVER_MOVED)
     result.limits = limits[:VIOLATIONS_MAX]
     return result
@@ -119,7 +121,7 @@ def check(table: Table) -> Result:
 
 def _stats(table: Table, limits: Sequence[Violation]) -> dict[str, float]:
     stats = {
-        "acts": sum(1 + act.value.folded for act in table.ops("act")),
+        "work_reports": sum(1 + report.value.folded for report in table.ops("act")),
         "tenures": len(leaderships(table)),
         "overlaps": len(overlaps(table)),
         "longest_overlap_s": max((_length_s(_spans(table, overlap)) for overlap in overlaps(table)), default=0.0),
@@ -132,29 +134,29 @@ def _stats(table: Table, limits: Sequence[Violation]) -> dict[str, float]:
 
 
 @derived
-def _suspects(table: Table) -> list[tuple[Overlap, Judgment]]:
+def _suspects(table: Table) -> list[tuple[Overlap, Allowance]]:
     """Judges each overlap that exceeds the tolerance, and applies rule 3."""
     lease, suspects = lease_of(table), []
     chains: dict[tuple[str, ...], tuple[int, int]] = {}
     for overlap in (one for one in overlaps(table) if one.until - one.since > lease.tolerance_ns):
-        judgment = judge(table, overlap.hosts, overlap.since, overlap.until)
-        if judgment.excuse == "stalled":
+        allowance = allowance_for(table, overlap.hosts, overlap.since, overlap.until)
+        if allowance.explained_by == "stalled":
             began, ended = chains.get(overlap.hosts, (-FOREVER, -FOREVER))
             began = began if overlap.since - ended <= lease.duration_ns else overlap.since
             chains[overlap.hosts] = (began, overlap.until)
             if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
-                judgment = judgment._replace(doubt=BROKEN_UP)
-        suspects.append((overlap, judgment))
+                allowance = allowance._replace(uncertainty=BROKEN_UP)
+        suspects.append((overlap, allowance))
     return suspects
 
 
-def _doubt_about_turns(table: Table) -> Reason | None:
+def _uncertainty_about_turns(table: Table) -> Reason | None:
     """Applies rule 2."""
     lease, first_fault_at = lease_of(table), table.faults[0].since if table.faults else FOREVER
     alternations = [
         (overlap.since, overlap.hosts)
-        for overlap, judgment in _suspects(table)
-        if overlap.may_be_turns and (judgment.excuse is None or lease.strict)
+        for overlap, allowance in _suspects(table)
+        if overlap.may_be_turns and (allowance.explained_by is None or lease.strict)
     ]
     alternations += [(one.begun, (one.host, one.unclear.host)) for one in leaderships(table) if one.unclear]
     if lease.probed or not alternations or min(alternations)[0] >= first_fault_at:
@@ -167,7 +169,7 @@ def _doubt_about_turns(table: Table) -> Reason | None:
     return Reason(TURNS_UNCLEAR, message, hosts)
 
 
-def _late_acts(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, Leadership]]:
+def _late_work_reports(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, Leadership]]:
     """Yields each last act of a leadership whose line came well after a rival had begun, with that rival.
 
     Earlier acts need no such check: the window of the next act proves as much as their lines do.
@@ -175,46 +177,50 @@ def _late_acts(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, Leadersh
     begins = [leadership.begun for leadership in leaderships]
     lasts = []
     for leadership in leaderships:
-        act = leadership.acts[-1]
-        if (printed := act.earliest - LINE_DELAY_NS) > earliest(act):
-            lasts.append(act)
-            first = bisect_left(begins, max(leadership.begun, earliest(act)))
+        report = leadership.work_reports[-1]
+        if (printed := report.earliest - LINE_DELAY_NS) > earliest(report):
+            lasts.append(report)
+            first = bisect_left(begins, max(leadership.begun, earliest(report)))
             successors = leaderships[first : bisect_left(begins, printed)]
-            yield from ((act, rival) for rival in successors if rival.host != leadership.host)
-    lasts.sort(key=lambda act: act.earliest)
-    lines = [act.earliest for act in lasts]
+            yield from ((report, rival) for rival in successors if rival.host != leadership.host)
+    lasts.sort(key=lambda report: report.earliest)
+    lines = [report.earliest for report in lasts]
     for rival in leaderships:
         during = lasts[bisect_right(lines, rival.begun + LINE_DELAY_NS) : bisect_left(lines, rival.lasted)]
-        yield from ((act, rival) for act in during if act.process != rival.host and act.latest < rival.lasted)
+        yield from (
+            (report, rival) for report in during if report.process != rival.host and report.latest < rival.lasted
+        )
 
 
-def _doubts_about_late_acts(table: Table) -> Iterator[Reason]:
+def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
     """Yields a reason for each late act that nothing explains.  The window of a probe is all that is known of it."""
     named: set[int] = set()
-    for act, rival in () if lease_of(table).probed else _late_acts(leaderships(table)):
-        hosts = (str(act.process), rival.host)
-        judgment = judge(table, hosts, max(rival.begun, earliest(act)), act.earliest - LINE_DELAY_NS)
-        allowed = ("paused", "stalled") if lease_of(table).strict else EXCUSES
-        if (judgment.excuse not in allowed or judgment.doubt) and act.index not in named:
-            named.add(act.index)
+    for report, rival in () if lease_of(table).probed else _late_work_reports(leaderships(table)):
+        hosts = (str(report.process), rival.host)
+        allowance = allowance_for(table, hosts, max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS)
+        allowed = ("paused", "stalled") if lease_of(table).strict else ALLOWANCES
+        if (allowance.explained_by not in allowed or allowance.uncertainty) and report.index not in named:
+            named.add(report.index)
             message = (
-                f"{act.process} acted once more at {seconds(act.time)} s, "
-                f"{format_age(seconds(act.time - rival.begun))} after {rival.host} had taken over, and no pause or "
+                f"{report.process} acted once more at {seconds(report.time)} s, "
+                f"{format_age(seconds(report.time - rival.begun))} after {rival.host} had taken over, and no pause or "
                 "stall explains that. It may have worked without the lease: check the lease right before each act"
             )
-            yield Reason("late-act", message, hosts)
+            yield Reason("late-work-report", message, hosts)
 
 
 def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
     """How exactly acts are dated.  The first of a leadership does not count, since its window includes the wait."""
-    windows_ns: list[int] = [act.value.window_ns for leadership in leaderships for act in leadership.acts[1:]]
+    windows_ns: list[int] = [
+        report.value.window_ns for leadership in leaderships for report in leadership.work_reports[1:]
+    ]
     return statistics.median_low(windows_ns or [0])
 
 
 def _spans(table: Table, overlap: Overlap) -> list[Span]:
     """The parts of an overlap in which both acted.  A single act is a span without a length."""
     since, until = overlap.since, overlap.until
-    near = (acting(table, host).within(since - LINE_DELAY_NS, until + LINE_DELAY_NS) for host in overlap.hosts)
+    near = (working(table, host).within(since - LINE_DELAY_NS, until + LINE_DELAY_NS) for host in overlap.hosts)
     return [(min(max(a, since), until), max(min(b - 1, until), since)) for a, b in reduce(and_, near)]
 
 
@@ -222,39 +228,40 @@ def _length_s(spans: Sequence[Span]) -> float:
     return seconds(sum(until - since for since, until in spans))
 
 
-def _describe(table: Table, overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
+def _describe(table: Table, overlap: Overlap, allowance: Allowance, findings: Findings) -> Violation:
     older, newer = overlap.older, overlap.newer
-    spans, excused_s = _spans(table, overlap), seconds(judgment.covered_ns)
+    spans, allowance_s = _spans(table, overlap), seconds(allowance.covered_ns)
     names = [f"{one.host} (leading since {seconds(one.begun)} s)" for one in (older, newer)]
     message = _describe_overlap(names, names[1], spans)
-    if judgment.excuse is not None:
-        message += f" after {EXCUSES[judgment.excuse]}"
-    elif excused_s:
+    if allowance.explained_by is not None:
+        message += f" after {ALLOWANCES[allowance.explained_by]}"
+    elif allowance_s:
         message += ", which faults do not fully excuse"
-    disrupted = table.when("cut-off", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
-    if overlap.may_be_turns and not (lease_of(table).probed or judgment.excuse or disrupted):
+    disrupted = table.when("isolated", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
+    if overlap.may_be_turns and not (lease_of(table).probed or allowance.explained_by or disrupted):
         message += " (if they only take turns, print LEAD before each turn)"
-    ops = [older.acts[0].index, newer.acts[0].index, older.acts[-1].index]
+    ops = [older.work_reports[0].index, newer.work_reports[0].index, older.work_reports[-1].index]
     finding = findings.new(
-        OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), excused_s=excused_s
+        OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), allowance_s=allowance_s
     )
     finding.since, finding.until, finding.spans = overlap.since, overlap.until, spans
-    finding.leader, finding.excuse = newer.host, judgment.excuse
+    finding.leader, finding.explained_by = newer.host, allowance.explained_by
     return finding
 
 
-def _doubts(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
+def _uncertainties(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
     for leadership in leaderships:
         if leadership.unclear is not None:
             host, rival = leadership.host, leadership.unclear.host
             message = (
-                f"{host} acted again at {seconds(leadership.acts[0].time)} s, soon after {rival} had led, and may "
+                f"{host} acted again at {seconds(leadership.work_reports[0].time)} s, "
+                f"soon after {rival} had led, and may "
                 "never have given up the lead; print LEAD or a token when a new leadership begins"
             )
             yield Reason("tenure-unclear", message, (host, rival))
     if leaderships and not any(leadership.lasted > leadership.begun for leadership in leaderships):
         yield Reason(
-            "too-few-acts",
+            "too-few-work-reports",
             "no leadership had enough acts for an overlap to show; "
             "print ACT at least three times in each, from its start to its end, and keep one token for all of them",
         )
@@ -284,14 +291,14 @@ def _describe_overlap(names: Sequence[str], newer: str | None, spans: Sequence[S
     return f"{next((name for name in names if name != newer), 'a candidate')} acted again once {newer} had taken over"
 
 
-def _damage(overlap: Violation) -> str:
+def _impact(overlap: Violation) -> str:
     """Older results have no spans, but a length."""
     length_ns = round(overlap.numbers.get("overlap_s", 0) * 1e9)
     spans = overlap.spans or ([(0, length_ns)] if length_ns or not overlap.leader else [])
     return _describe_overlap(overlap.servers, overlap.leader, spans)
 
 
-def _held(summary: PromiseSummary) -> str:
+def _held(summary: GuaranteeSummary) -> str:
     stats = summary.result.stats
     leaderships = plural(stats["tenures"], "leadership")
     if "limits" in stats:
@@ -301,25 +308,25 @@ def _held(summary: PromiseSummary) -> str:
     return f"no two candidates acted at once in {leaderships}"
 
 
-def _describe_limits(summary: PromiseSummary) -> str:
+def _describe_limits(summary: GuaranteeSummary) -> str:
     """Sentences on the overlaps that no lease could have prevented, with what to do about them; or nothing."""
     if not summary.limits:
         return ""
     longest = max(summary.limits, key=lambda limit: limit.numbers["overlap_s"])
     count, tokens = summary.result.stats["limits"], summary.results["fencing-tokens"]
-    fenced = tokens.stats.get("fenced_acts") if tokens.valid is True else None
+    fenced = tokens.stats.get("fenced_work_reports") if tokens.valid is True else None
     advice = (
         f"Check the fencing token where the work lands: that would have refused {plural(fenced, 'late act')}."
         if fenced
         else "If that can do harm, fence: make the resource refuse work from an old leader."
     )
     return (
-        f"A limit of leases: {_damage(longest)} after {EXCUSES[longest.excuse or 'stalled']}"
+        f"A limit of leases: {_impact(longest)} after {ALLOWANCES[longest.explained_by or 'stalled']}"
         f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
     )
 
 
-def _describe_slow_pace(summary: PromiseSummary) -> str:
+def _describe_slow_pace(summary: GuaranteeSummary) -> str:
     """A sentence on what the run could not see, if its acts were far apart; or nothing."""
     if summary.valid is False or not (pace_s := summary.result.stats.get("slow_pace_s")):
         return ""
@@ -330,13 +337,13 @@ OVERLAP = ViolationType(
     code="overlap",
     severity="critical",
     title="two candidates acted at once",
-    damage=lambda of: _damage(of.worst),
+    impact=lambda of: _impact(of.worst),
     rank=60,
     extent=by_number("overlap_s"),
 )
 
 
-PROMISE = Promise(
+GUARANTEE = Guarantee(
     name="mutual-exclusion",
     statement="No two candidates act at the same time.",
     category="safety",

@@ -1,7 +1,7 @@
 """The rules of `checker.watch` for candidates that compete for a lease (docs/schedules.md, "Conditions").
 
 The model.  Faults and the store come from the table.  Acts reach the history folded, and late, so the run says who is
-`Acting`.  The first rule that applies says how long a wait lasts, from the last step or the store's return:
+`WorkMonitor`.  The first rule that applies says how long a wait lasts, from the last step or the store's return:
 
 1.  The store could serve, and does not: until it does, or its bounds have passed.
 2.  Several candidates act.  Under a fault: for a lease, so that the overlap shows.  Otherwise for 4/3 of what could
@@ -14,16 +14,16 @@ The model.  Faults and the store come from the table.  Acts reach the history fo
     that take turns, one short job each, are never steady.  So the wait also ends at a new turn after two leases.
 5.  Another candidate acts, which may be right (a failsafe mode): until a rival would have taken over.  One that rule 2
     ignored then counts again, since it may have won the lease back.  So does one that says that it has (`lead`).
-6.  Nobody acts: while the clock of `takeover` runs.  If that is not claimed, as for a lock that never expires, such
+6.  Nobody acts: while the clock of `failover` runs.  If that is not claimed, as for a lock that never expires, such
     waits would leave no time for other faults.  So all faults but the last are then held for only three leases.
 
 Candidates that announce many turns would meet rule 2 or 4 for ever.  So their wait ends with a turn that begins after a
 third of a lease, or after one and a half under a fault.
 
-Between two faults, a wait then goes on until every candidate is `ready`, at most for the bound of `takeover`.  One that
+Between two faults, a wait then goes on until every candidate is `ready`, at most for the bound of `failover`.  One that
 is still catching up could not take over, and the next outage would be ours.
 
-Example: the holder is cut off, the lease is 3 s, and the bound of `takeover` is 6 s.
+Example: the holder is cut off, the lease is 3 s, and the bound of `failover` is 6 s.
 
     0 s cut    2 s it stops    4 s a rival acts    5 s  CONVERGED
     0 s cut    it goes on      4 s a rival acts    7 s  BOUND
@@ -38,23 +38,23 @@ from typing import NamedTuple, Protocol
 
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.conditions import Hosts, conditions, parties
+from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.faults import Fault
 from onethrone.checker.facts.intervals import FOREVER
-from onethrone.checker.facts.names import BACKOFF_MAX_NS
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.leases.access import Access, at_best, backoffs, ready_at
 from onethrone.checker.plural import join_with_and
-from onethrone.checker.promises.convergence import RECOVERY_PHASES
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty
-from onethrone.checker.watch import BOUND, CONVERGED, LAST, PAST_BOUND, STABLE, Watch, clock_runs
+from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, LAST, PAST_DEADLINE, STABLE, Watch, clock_runs
 
 UNNOTICED = 1.5
 BOOT_MAX = 2
 TURNS = 2
 """The times of rule 4, in leases."""
-UNCLAIMED = 3
+UNENFORCED_WAIT = 3
 """The shorter time of rule 6, in leases."""
 QUICK_TURNS = 4
 """Number of `lead` lines within one wait that show that the candidates take turns."""
@@ -74,11 +74,11 @@ class OngoingLeadership(NamedTuple):
     """The usual time between two acts of this candidate."""
 
 
-class Acting(Protocol):
+class WorkMonitor(Protocol):
     """What a run knows about acts before they are in its history."""
 
     @property
-    def last_act_ns(self) -> int:
+    def last_work_ns(self) -> int:
         """The run time at which the latest act arrived."""
 
     def leaderships(self) -> list[OngoingLeadership]:
@@ -88,14 +88,14 @@ class Acting(Protocol):
         """Shows a line of progress."""
 
 
-class TakeoverWatch(Watch):
+class LeaseFailoverWatch(Watch):
     """The rules above."""
 
     memory_ns = 2 * BACKOFF_MAX_NS  # a disruption, and the back-off after it
 
-    def __init__(self, acting: Acting) -> None:
+    def __init__(self, monitor: WorkMonitor) -> None:
         super().__init__()
-        self._acting = acting
+        self._monitor = monitor
         self._boot_ns: int | None = None
         """How long the first act of the run took.  0 with a probe, which may have waited for a new database."""
         self._unready: set[str] = set()
@@ -120,16 +120,16 @@ class TakeoverWatch(Watch):
                 lease, started = lease_of(self._live.table), self._live.table.report_at(str(op.process), op.time)
                 self._boot_ns = 0 if lease.probed else min(op.time - (started or op).time, BOOT_MAX * lease.duration_ns)
 
-    def describe_bound(self) -> str:
+    def describe_deadline(self) -> str:
         """Says who acts."""
-        acting = sorted(one.host for one in self._acting.leaderships())
-        if len(acting) > 1:
-            return f"{join_with_and(acting)} still act together"
-        return f"{acting[0]} still acts" if acting else "nobody has taken over in time"
+        working = sorted(one.host for one in self._monitor.leaderships())
+        if len(working) > 1:
+            return f"{join_with_and(working)} still act together"
+        return f"{working[0]} still acts" if working else "nobody has taken over in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        lease, store_ns = lease_of(self._live.table), PAST_BOUND * (run.boot_deadline_ns + run.convergence_ns)
-        longest_ns = max(lease.takeover_ns, lease.tail_ns + lease.tolerance_ns) + MARGIN_NS
+        lease, store_ns = lease_of(self._live.table), PAST_DEADLINE * (run.boot_deadline_ns + run.convergence_ns)
+        longest_ns = max(lease.failover_deadline_ns, lease.tail_ns + lease.tolerance_ns) + MARGIN_NS
         return self._backoff_ns() + 2 * store_ns + 4 * longest_ns
 
     def _backoff_ns(self) -> int:
@@ -140,18 +140,18 @@ class TakeoverWatch(Watch):
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
         table = self._live.table
-        if "takeover" in run.unjudged or self._acting.leaderships() or _awaits_store(table) or not _now(table).able:
+        if "failover" in run.unchecked or self._monitor.leaderships() or _awaits_store(table) or not _now(table).able:
             return []
-        return [(table, self._duty_to_take_over(), _fast_takeover_ns(table))]
+        return [(table, self._duty_to_take_over(), _fast_deadline_ns(table))]
 
     @property
     def _since(self) -> int:
         return max(self._live.step_at, self._live.joined_at)
 
     def _duty_to_take_over(self) -> Duty:
-        table, since = self._live.table, max(self._since, self._acting.last_act_ns)
+        table, since = self._live.table, max(self._since, self._monitor.last_work_ns)
         ready = min(ready_at(table, "may", host, since) for host in _now(table).able)
-        return Duty(frozenset(table.run.ensemble), ready, FOREVER, lease_of(table).takeover_ns)
+        return Duty(frozenset(table.run.ensemble), ready, FOREVER, lease_of(table).failover_deadline_ns)
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         table, step_at = self._live.table, self._live.step_at
@@ -159,12 +159,12 @@ class TakeoverWatch(Watch):
             return ""
         if _awaits_store(table):
             duty = Duty(_now(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
-            return "" if clock_runs(table, duty, now_ns) else BOUND
+            return "" if clock_runs(table, duty, now_ns) else DEADLINE_PASSED
         outcome = CONVERGED if self._has_taken_turns(table) else self._await_candidates(table, now_ns)
         if outcome == CONVERGED and self._unready and not table.faults_at(LAST):
-            if now_ns - step_at < lease_of(table).takeover_ns:
+            if now_ns - step_at < lease_of(table).failover_deadline_ns:
                 return ""
-            self._acting.log(f"`ready` still fails on {join_with_and(sorted(self._unready))}; going on")
+            self._monitor.log(f"`ready` still fails on {join_with_and(sorted(self._unready))}; going on")
         return outcome
 
     def _has_taken_turns(self, table: Table) -> bool:
@@ -173,39 +173,39 @@ class TakeoverWatch(Watch):
 
     def _await_candidates(self, table: Table, now_ns: int) -> str:
         """Rules 2 to 6."""
-        lease, acting, able = lease_of(table), self._acting.leaderships(), _now(table).able
-        self._zombies &= {one[:2] for one in acting}
-        holders = [one for one in acting if one[:2] not in self._zombies]
-        expiry_ns = PAST_BOUND * lease.duration_ns + lease.tolerance_ns + MARGIN_NS
+        lease, working, able = lease_of(table), self._monitor.leaderships(), _now(table).able
+        self._zombies &= {one[:2] for one in working}
+        holders = [one for one in working if one[:2] not in self._zombies]
+        expiry_ns = PAST_DEADLINE * lease.duration_ns + lease.tolerance_ns + MARGIN_NS
         if len(holders) > 1:
             return self._await_overlap(table, holders, now_ns)
         if not able:
             return "" if holders and now_ns - self._live.step_at < expiry_ns else CONVERGED
         if holders and holders[0].host in able:
             return CONVERGED if self._is_steady(table, holders[0]) else ""
-        if acting:
-            is_over = now_ns - self._since >= max(_fast_takeover_ns(table), expiry_ns)
-        elif "takeover" in table.run.unjudged and table.faults_at(LAST) and self._live.phase not in RECOVERY_PHASES:
-            is_over = now_ns - self._since >= UNCLAIMED * lease.duration_ns
+        if working:
+            is_over = now_ns - self._since >= max(_fast_deadline_ns(table), expiry_ns)
+        elif "failover" in table.run.unchecked and table.faults_at(LAST) and self._live.phase not in RECOVERY_PHASES:
+            is_over = now_ns - self._since >= UNENFORCED_WAIT * lease.duration_ns
         else:
             is_over = not clock_runs(table, self._duty_to_take_over(), now_ns - MARGIN_NS)
         if is_over:
             self._zombies.clear()
-        return BOUND if is_over else ""
+        return DEADLINE_PASSED if is_over else ""
 
     def _await_overlap(self, table: Table, holders: Sequence[OngoingLeadership], now_ns: int) -> str:
         """Rule 2.  Without a store, and for what a probe sees, more than the grace is excused."""
         lease, (newest, *older) = lease_of(table), holders
-        excused_ns = lease.tail_ns + (table.run.boot_ns if lease.probed else 0)
+        allowance_ns = lease.tail_ns + (table.run.boot_ns if lease.probed else 0)
         if not table.run.voters:
-            excused_ns = max(excused_ns, self._backoff_ns() + lease.takeover_ns)
-        needed_ns = lease.duration_ns if table.faults_at(LAST) else PAST_BOUND * excused_ns + MARGIN_NS
-        needed_ns += 2 * max(one.pace_ns for one in holders) + PAST_BOUND * lease.tolerance_ns
+            allowance_ns = max(allowance_ns, self._backoff_ns() + lease.failover_deadline_ns)
+        needed_ns = lease.duration_ns if table.faults_at(LAST) else PAST_DEADLINE * allowance_ns + MARGIN_NS
+        needed_ns += 2 * max(one.pace_ns for one in holders) + PAST_DEADLINE * lease.tolerance_ns
         if now_ns - max(self._live.step_at, newest.since_ns) < needed_ns:
             return ""
         if not table.faults_at(LAST):
             self._zombies |= {one[:2] for one in older}
-        return BOUND
+        return DEADLINE_PASSED
 
     def _is_steady(self, table: Table, holder: OngoingLeadership) -> bool:
         """Rule 4.  It counts to the latest act: a candidate that has just gone silent is not steady."""
@@ -217,7 +217,7 @@ class TakeoverWatch(Watch):
         sat_out = [fault for fault in table.faults if holder.since_ns < fault.since]
         needed_ns = STABLE * lease_ns
         if _targets(fault for fault in sat_out if fault.until >= table.faults[-1].since) & {holder.host, *run.voters}:
-            needed_ns = max(lease_ns, min(_fast_takeover_ns(table), UNNOTICED * lease_ns))
+            needed_ns = max(lease_ns, min(_fast_deadline_ns(table), UNNOTICED * lease_ns))
         started_at = max((op.time for op in table.ops("started") if op.process in run.candidates), default=0)
         booted_at = min(started_at, self._since + RESTART_NS) + (self._boot_ns or 0)
         steady_at = max(self._since, holder.since_ns) + needed_ns
@@ -233,7 +233,7 @@ def _now(table: Table) -> Access:
 
 def _awaits_store(table: Table) -> bool:
     """Rule 1."""
-    store, has_followers = _now(table).store, "convergence" not in table.run.unjudged
+    store, has_followers = _now(table).store, "convergence" not in table.run.unchecked
     led = (hosts for leader, hosts in parties(table, "may").at(LAST) if leader in store)
     return bool(store) and not any(store <= hosts or not has_followers for hosts in led)
 
@@ -249,6 +249,6 @@ def _silent_until(fault: Fault) -> float:
     return fault.until + min(max(silences_ms) * 1e6, BACKOFF_MAX_NS) if silences_ms else 0
 
 
-def _fast_takeover_ns(table: Table) -> int:
+def _fast_deadline_ns(table: Table) -> int:
     """The bound for the lease in force.  In a fast run, that of the terms is the user's own."""
-    return (table.run.at_fast_bounds().lease or lease_of(table)).takeover_ns
+    return (table.run.at_fast_deadlines().lease or lease_of(table)).failover_deadline_ns

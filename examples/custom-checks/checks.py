@@ -1,6 +1,6 @@
 """A custom workload and promise, for etcd.  They need nothing but the standard library.
 
-onethrone run --system etcd --hosts lab:3 --workload checks.py:Puts --promise checks.py:no_put_is_lost
+onethrone run --system etcd --hosts lab:3 --workload checks.py:Puts --guarantee checks.py:no_put_is_lost
 """
 
 import base64

@@ -6,7 +6,7 @@ Without `pre_vote`, this fails on etcd 3.4.
 import onethrone
 
 SETTINGS = {"pre_vote": True}
-FAULTS = [{"kind": "partition", "targets": "follower", "for": "5s"}]
+FAULTS = [{"type": "partition", "targets": "follower", "for": "5s"}]
 
 
 def test_a_returning_follower_leaves_the_leader_alone() -> None:

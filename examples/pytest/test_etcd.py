@@ -39,7 +39,7 @@ def reads_see_the_last_put(ops: Iterable[onethrone.Op]) -> Iterator[onethrone.Vi
             yield onethrone.Violation(f"read {op.value!r} after {last.value!r} was put", ops=[last, op])
 
 
-@pytest.mark.onethrone(system="etcd", hosts="lab:3", promises=[reads_see_the_last_put])
+@pytest.mark.onethrone(system="etcd", hosts="lab:3", guarantees=[reads_see_the_last_put])
 def test_the_old_leader_sees_what_was_put_while_it_was_dead(cluster: onethrone.Cluster) -> None:
     old = cluster.leader()
     with cluster.kill(old):

@@ -47,7 +47,7 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP, PendingJob, Tota
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
-from onethrone.harness.campaign.jobs.launcher import BACKOFF_S, JUDGE_OUT, Launcher, backoff_s
+from onethrone.harness.campaign.jobs.launcher import BACKOFF_S, CHECK_OUT, Launcher, backoff_s
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outputs import terminal
@@ -115,7 +115,7 @@ class Worker:
     """Where it runs its one job, if that is not here."""
     child: ChildProcess | RemoteJob | None = None
     pending: PendingJob | None = None
-    judging: bool = False
+    is_checking: bool = False
     started_at: float = 0.0
     budget_s: float = 0.0
     """The time that its present shrink on hosts may take."""
@@ -131,7 +131,7 @@ class Worker:
     @property
     def runs_on_hosts(self) -> bool:
         """Whether its child is a run on hosts.  Any other child can be started again, and goes on where it was."""
-        return self.pending is not None and self.pending.job.is_run and not self.judging
+        return self.pending is not None and self.pending.job.is_run and not self.is_checking
 
 
 class Controller:
@@ -175,7 +175,7 @@ class Controller:
             pid=os.getpid(),
             length_s=self._length_s,
             untestable=msgspec.to_builtins(untestable),
-            kinds=forecast.kinds(self.plan),
+            fault_types=forecast.fault_types(self.plan),
         )
         for target, lacking in untestable.items():
             for line in lacking.reasons:
@@ -249,7 +249,7 @@ class Controller:
             self._stop_reason = INTERRUPTED
             progress.current().print("onethrone: stopping; continue later with --resume")  # even with --quiet
             for worker in self.workers:
-                if worker.child is not None and not worker.judging:
+                if worker.child is not None and not worker.is_checking:
                     if again:
                         worker.child.kill()
                     else:  # also for two signals at a time, such as SIGTERM and SIGHUP when a login session ends
@@ -278,7 +278,7 @@ class Controller:
         if code is not None:
             child, worker.child = worker.child, None
             self._check_disk()
-            is_disk = self._disk_full and (code not in exit_codes.JUDGED or not worker.runs_on_hosts)
+            is_disk = self._disk_full and (code not in exit_codes.VERDICTS or not worker.runs_on_hosts)
             self._on_exit(worker, code, child.why or (DISK_FULL if code and is_disk else ""))
 
     def _on_lost(self, worker: Worker, why: str) -> None:
@@ -425,7 +425,7 @@ class Controller:
 
     # ---- a job -----------------------------------------------------------------------------------------------------
 
-    def _start(self, worker: Worker, pending: PendingJob, *, judge: bool = False) -> None:
+    def _start(self, worker: Worker, pending: PendingJob, *, check_only: bool = False) -> None:
         """Start a child for the job: the job itself, or the judge of a run on hosts that has exited."""
         job = pending.job
         worker.pending = pending
@@ -433,20 +433,20 @@ class Controller:
         if self._disk_full:
             self._postpone(worker)
             return
-        worker.judging = judge or (pending.exited and job.is_run)
-        if not judge:
+        worker.is_checking = check_only or (pending.exited and job.is_run)
+        if not check_only:
             worker.started_at = self._clock.now()
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            if worker.judging:
-                worker.child = self._launcher.judge(folder, pending.code, pending.why)
+            if worker.is_checking:
+                worker.child = self._launcher.start_check(folder, pending.code, pending.why)
             else:
                 worker.child = self._child(worker, job, folder)
         except OSError as error:
             self._failed_to_start(worker, pending, error)
             return
-        if not worker.judging:
+        if not worker.is_checking:
             where = {"on": worker.machine.name} if worker.machine else {"pid": worker.child.pid}
             self.state.append("begin", id=job.id, **where)
 
@@ -508,7 +508,7 @@ class Controller:
             self._count_shrink(worker, pending.job, pending.why)
         else:
             problem = self._problem(pending.job, pending.why)
-            self._count(worker, JobOutcome(unknown=1, harness=[problem], lost=worker.runs_on_hosts))
+            self._count(worker, JobOutcome(inconclusive=1, harness=[problem], lost=worker.runs_on_hosts))
 
     def _on_exit(self, worker: Worker, code: int, why: str) -> None:
         """Handle the exit of a worker's child."""
@@ -521,8 +521,8 @@ class Controller:
             return
         if job.is_run and not job.confirms:
             worker.shared.took_s[job.target] = self._clock.now() - worker.started_at - extra_s(self.plan, job)
-        if worker.judging:
-            self._on_judge_exit(worker, pending, folder, code, why)
+        if worker.is_checking:
+            self._on_check_exit(worker, pending, folder, code, why)
         else:
             self.state.append("end", id=job.id, code=code, why=why)
             if code < 0 and job.worker != SIMULATOR:
@@ -540,19 +540,19 @@ class Controller:
         if outcome := outcomes.load(folder):  # it was judged where it ran
             self._count(worker, outcome)
         else:
-            self._start(worker, pending, judge=True)
+            self._start(worker, pending, check_only=True)
 
-    def _on_judge_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
+    def _on_check_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
         worker.tries += 1
         if outcome := outcomes.load(folder):
             self._count(worker, outcome)
         elif worker.tries < TRIES and not why:  # the history may hold a violation
-            self._start(worker, pending, judge=True)
+            self._start(worker, pending, check_only=True)
         else:
             problem = self._problem(
-                pending.job, f"it could not be judged: {why or exit_reason(code, folder, JUDGE_OUT)}"
+                pending.job, f"it could not be judged: {why or exit_reason(code, folder, CHECK_OUT)}"
             )
-            self._count(worker, JobOutcome(unknown=1, harness=[problem]))
+            self._count(worker, JobOutcome(inconclusive=1, harness=[problem]))
 
     def _wait_for_healing(self, job: Job, silent_s: float = 0.0) -> None:
         """The injectors of a killed run heal their hosts after `heal_after_s`, and stop the servers as much later."""
@@ -562,7 +562,7 @@ class Controller:
 
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
         stop_orphans(follow_up.shrunk_folder(self.folder, job), 0.0)  # if it was killed, its run is, too
-        failed = not why and code not in exit_codes.JUDGED
+        failed = not why and code not in exit_codes.VERDICTS
         logs = self.folder / "failures" / job.group / job.kind
         self._count_shrink(worker, job, exit_reason(code, logs) if failed else "")
 
@@ -583,7 +583,7 @@ class Controller:
             worker.pool.finished(outcome.starved)
         if pending.job.is_run:
             shared = worker.shared
-            if not outcome.harness or outcome.invalid:
+            if not outcome.harness or outcome.failed:
                 shared.failures_in_a_row = 0
             elif (
                 worker.started_at >= shared.backoff_until or not shared.failures_in_a_row

@@ -33,13 +33,13 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
-from onethrone.nemesis.faults import kind_noun
+from onethrone.nemesis.faults import fault_type_noun
 
 RUN_MIN_S = 20.0
 """Seconds that even a short run takes.  The search starts none when less time is left."""
 HEALING_S = 5.0
 """Seconds before the end of its time at which a search is stopped, so that its last run can heal the hosts."""
-KINDS_LISTED = 6
+FAULT_TYPES_LISTED = 6
 
 _SKIPPED: dict[Status, str] = {
     "off": "Not shrunk: the plan allows no time for it ([shrink] share = 0).",
@@ -139,7 +139,7 @@ def result_of(
 
 
 _COPIED = (
-    *("promise", "servers", "faults", "faults_before"),
+    *("guarantee", "servers", "faults", "faults_before"),
     *("reruns", "reproduced", "case_runs", "case_failures", "runs"),
 )
 
@@ -163,9 +163,9 @@ def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
 
 def _narrative(search: ShrunkOnHosts) -> str:
     """The smallest case's faults, if they are few, and its damage."""
-    nouns = [kind_noun(kind) for kind in search.kinds]
+    nouns = [fault_type_noun(fault_type) for fault_type in search.fault_types]
     faults = f"{'Its only fault' if len(nouns) == 1 else 'Its faults'}: {join_with_and(nouns) or 'none'}."
-    return f"{faults if len(nouns) <= KINDS_LISTED else ''} {search.damage}".strip()
+    return f"{faults if len(nouns) <= FAULT_TYPES_LISTED else ''} {search.impact}".strip()
 
 
 def _group(job: Job, totals: Totals) -> FailureGroup:
@@ -180,13 +180,13 @@ def _shrunk_siblings(group: FailureGroup, totals: Totals) -> list[FailureGroup]:
     return [other for other in others if last_result(other).ok]
 
 
-def _promises(group: FailureGroup) -> set[str]:
+def _guarantees(group: FailureGroup) -> set[str]:
     """Those that the group's first run broke."""
-    return {group.failure.signature.promise, *group.failure.also}
+    return {group.failure.signature.guarantee, *group.failure.also}
 
 
 def _severity(group: FailureGroup) -> int:
     """Of the worst promise that the group's first run broke; 0 is the worst."""
-    order, promises = get_args(Severity), _promises(group)
-    kinds = [kind for code, kind in catalog.violation_types().items() if catalog.promise_of(code) in promises]
+    order, guarantees = get_args(Severity), _guarantees(group)
+    kinds = [kind for code, kind in catalog.violation_types().items() if catalog.guarantee_of(code) in guarantees]
     return min((order.index(kind.severity) for kind in kinds), default=len(order))

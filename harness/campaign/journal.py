@@ -6,7 +6,7 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `kinds`
+`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `fault_types`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
 `begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
@@ -43,6 +43,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.series.journal import Journal, lines
@@ -106,8 +107,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     @property
     def faults(self) -> str:
         """What a run draws, in words."""
-        drawn = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
-        return f"{drawn}, low thresholds" if self.low_thresholds else drawn
+        selection = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
+        return f"{selection}, low thresholds" if self.low_thresholds else selection
 
     @property
     def is_repeat(self) -> bool:
@@ -131,7 +132,7 @@ class JobSpec(msgspec.Struct):
 
 def read_spec(folder: Path) -> JobSpec:
     """Read `job.json` in a job's folder."""
-    return msgspec.json.decode((folder / SPEC).read_bytes(), type=JobSpec)
+    return msgspec.json.decode(_old_files.upgrade_saved((folder / SPEC).read_bytes(), SPEC), type=JobSpec)
 
 
 class CampaignJournal(Journal):
@@ -162,7 +163,7 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
     try:
         for number, line in enumerate(lines(path), 1):
             try:
-                yield _decoder.decode(line)
+                yield _decoder.decode(_old_files.upgrade_saved(line, FILE))
             except JSON_ERRORS:
                 message = "this line is not an entry of a campaign's journal, which is a JSON object"
                 raise UsageError(message, where=f"{path}:{number}", remedy=REMEDY) from None

@@ -188,8 +188,8 @@ class CampaignState:
         if setup not in self._possible:
             self._possible[setup] = possible_scenarios(self.plan, job)
         names = [name for name in self._possible[setup] if not (in_a_hurry and takes_long(name))]
-        has_twin = any(target.twin_of == job.target for target in self.plan.targets)
-        job.scenarios = self.totals.swarms[job.target].choose(job, names, has_fast_twin=has_twin)
+        has_fast_variant = any(target.fast_variant_of == job.target for target in self.plan.targets)
+        job.scenarios = self.totals.swarms[job.target].choose(job, names, has_fast_variant=has_fast_variant)
         job.has_spares = any(self._possible[setup][name] for name in job.scenarios)
 
     def _canary(self, worker: str) -> Combination | None:
@@ -256,11 +256,11 @@ class CampaignState:
 
     def follow_up(self, group: FailureGroup) -> None:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
-        damage = next(iter(group.failure.damage), group.failure.message)
+        impact = next(iter(group.failure.impact), group.failure.message)
         if others := companions(group, self.totals.groups.values()):
-            self._log(f"{group.id}  another symptom of {others[0].id}: {damage}")
+            self._log(f"{group.id}  another symptom of {others[0].id}: {impact}")
         else:
-            progress.current().announce(f"{group.id}  a new failure of {group.target}{planted}: {damage}")
+            progress.current().announce(f"{group.id}  a new failure of {group.target}{planted}: {impact}")
         run = group.failure.folder
         if run and registry.is_simulated(group.failure.signature.system) and not group.failure.signature.is_custom:
             for kind in follow_up.KINDS:
@@ -294,7 +294,7 @@ class CampaignState:
         result = follow_up.result_of(job, self.folder, code, why, folder)
         self.append("count", id=job.id, said=result)
         self.counted = True
-        self._log(f"{job.id}  {result.get('story') or result.get('words')}")
+        self._log(f"{job.id}  {result.get('explanation') or result.get('words')}")
         group = self.totals.group(job.group)
         retry_id = f"{job.group}-shrink-again"
         if job.kind == "shrink" and not result["ok"] and group is not None and job.id != retry_id:

@@ -70,7 +70,7 @@ RUNS, RUNS_MAX = 3, 1000
 @click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release. Default: 3.")
 @jobs_option("Make up to N runs of a release side by side. Default: as many as this machine carries.")
 @click.option(
-    "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
+    "--guarantee", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
 @flags("hosts", "start_timeout_s", *SAFETY, system="The system under test. Default: the one in RUN's plan.", **SUPPLIES)
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
@@ -84,7 +84,7 @@ def bisect(
     install: str | None,
     runs: int | None,
     jobs: int | None,
-    promise: str | None,
+    guarantee: str | None,
     options: Options,
     resume: bool,
     results: Path,
@@ -93,7 +93,7 @@ def bisect(
 ) -> int:
     """Run the schedule of a failed run with several releases, to find the one that fixed or introduced the bug.
 
-    RUN is a run's folder, a campaign's failure such as g1, or a schedule with --system, --hosts and --promise.
+    RUN is a run's folder, a campaign's failure such as g1, or a schedule with --system, --hosts and --guarantee.
 
     \b
       onethrone bisect results/latest --versions 0.3.11..0.3.17
@@ -101,7 +101,7 @@ def bisect(
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
     if resume:
-        fixed = {"versions": versions, "install": install, "promise": promise}
+        fixed = {"versions": versions, "install": install, "guarantee": guarantee}
         may_change = (*SAFETY, "start_timeout_s")
         fixed |= {keyword: str(value) for keyword, value in options.items() if keyword not in may_change}
         if conflicts := [Option(keyword) for keyword, value in fixed.items() if value]:
@@ -114,7 +114,7 @@ def bisect(
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
-        plan, bisection = _new_bisection(folders.resolve(run), versions, install, promise, options)
+        plan, bisection = _new_bisection(folders.resolve(run), versions, install, guarantee, options)
         bisection.runs_per_release = runs or RUNS
         plan = within_limits(with_consent(with_start_timeout(plan, options), options), options)
         run_folder = _create_folder(plan, bisection, results)
@@ -143,7 +143,9 @@ def _search(
     from onethrone.harness.series.runner import resumable
 
     progress = Progress(quiet=quiet)
-    progress.announce(f"testing {bisection.promise} in up to {len(bisection.releases)} releases of {bisection.system}")
+    progress.announce(
+        f"testing {bisection.guarantee} in up to {len(bisection.releases)} releases of {bisection.system}"
+    )
     with resumable(run_folder, NAME, "bisection", progress, trust_of(options), jobs) as series:
         BisectRunner(series, plan, bisection, progress).run()
 
@@ -162,11 +164,11 @@ def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -
         again = shlex.join(["onethrone", "bisect", "--resume", str(path), "--runs", more])
         headline = colored(f"{answer.sentence}.", bool(answer.release) or "unknown")
         click.echo(with_rows(headline, [*rows(bisection), ("Report", str(path / "report.html")), ("Next", again)]))
-    return exit_codes.VALID if answer.release else exit_codes.UNKNOWN
+    return exit_codes.PASSED if answer.release else exit_codes.INCONCLUSIVE
 
 
 def _new_bisection(
-    run: Path, versions: str, install: str | None, promise: str | None, options: Options
+    run: Path, versions: str, install: str | None, guarantee: str | None, options: Options
 ) -> tuple[Plan, Bisection]:
     """The plan of every run, and a bisection without runs.  Raises UsageError."""
     from onethrone.harness.experiments.bisect.bisection import Bisection, Release
@@ -175,7 +177,7 @@ def _new_bisection(
     from onethrone.harness.plan import custom
     from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
     from onethrone.harness.runs.scheduling.run_schedule import load_schedule
-    from onethrone.harness.simulator.source_run import broken_promises
+    from onethrone.harness.simulator.source_run import violated_guarantees
 
     file = schedule_file(run)
     supplied = supplies.Supplies.of(options)
@@ -183,35 +185,35 @@ def _new_bisection(
     plan, _ = source_plan(None, run, str(options.get("hosts", "")), trust_of(options), supplied)
     original_mix = plan.hosts.systems
     plan = system_option.apply(plan, str(options["system"])) if "system" in options else plan
-    plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
+    plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), faults=()))
     under_test = system_of(checks.check(plan, ""))
     if install is not None and PLACEHOLDER not in install:
         raise UsageError(f"the command must contain {PLACEHOLDER}, as in './get {PLACEHOLDER}'", where="--install")
     names = _versions(versions, under_test, install)
-    broken = broken_promises(file.with_name("results.json")) or ()
-    if not promise and not broken:
-        raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    custom_names = [custom.name_of(reference) for reference in plan.promises or ()]
-    (promise, *_) = catalog.current_names([(promise or broken[0]).replace("_", "-")], custom_names)
-    if promise in broken and promise in custom_names:
-        refuse_if_it_needs_its_test(file.parent, promise, "bisect")
+    violated = violated_guarantees(file.with_name("results.json")) or ()
+    if not guarantee and not violated:
+        raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --guarantee.")
+    custom_names = [custom.name_of(reference) for reference in plan.guarantees or ()]
+    (guarantee, *_) = catalog.current_names([(guarantee or violated[0]).replace("_", "-")], custom_names)
+    if guarantee in violated and guarantee in custom_names:
+        refuse_if_it_needs_its_test(file.parent, guarantee, "bisect")
     profile = under_test.profile()
-    plan = custom.for_search(plan, promise)
-    promises = (*catalog.promises_of(profile.election), *map(custom.name_of, plan.promises or ()))
-    if promise not in promises:
-        raise UsageError(f"there is no {promise!r}{did_you_mean(promise, promises)}", where="--promise")
+    plan = custom.for_search(plan, guarantee)
+    guarantees = (*catalog.guarantees_of(profile.election), *map(custom.name_of, plan.guarantees or ()))
+    if guarantee not in guarantees:
+        raise UsageError(f"there is no {guarantee!r}{did_you_mean(guarantee, guarantees)}", where="--guarantee")
     load_schedule(plan)
     if not install:
         for name in (names[0], names[-1]):
             release_plan(plan, name)
     settings = plan.system_settings or registry.load(plan.system).Settings()
-    has_failed = promise in broken and not install and plan.hosts.systems == original_mix
+    has_failed = guarantee in violated and not install and plan.hosts.systems == original_mix
     return plan, Bisection(
         onethrone=version.full(),
         started=datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
         source=str(run),
         system=_subject(profile),
-        promise=promise,
+        guarantee=guarantee,
         hosts=host_spec(plan.hosts).text,
         runs_per_release=RUNS,
         releases=[Release(name) for name in names],

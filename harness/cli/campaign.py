@@ -17,6 +17,7 @@ from typing import Any, cast
 import click
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import HarnessError, UsageError
@@ -57,10 +58,10 @@ from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.options import limits_of
 from onethrone.harness.systems import registry
 from onethrone.nemesis import SEED_MAX
-from onethrone.nemesis.storm import MIN_DURATION_S
+from onethrone.nemesis.generator import MIN_DURATION_S
 
 DEFAULT = Path("campaign.toml")
-_BOUNDS = ("max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
+_LIMIT_OPTIONS = ("max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
 _NAME_YOUR_SYSTEM = (
     "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to get a plan to edit.\n"
     "  `onethrone list systems` lists the built-in ones. docs/writing-a-system.md shows how to add yours."
@@ -90,10 +91,10 @@ class _Options:
         return list(self.of_run.get("settings", ()))
 
     @property
-    def bounds(self) -> Document:
-        """The table `bounds` of each target."""
+    def target_limits(self) -> Document:
+        """The table `limits` of each target."""
         given: Document = dict(self.of_run)
-        return {OPTIONS[name].flag.key.removeprefix("bounds."): given[name] for name in _BOUNDS if name in given}
+        return {OPTIONS[name].flag.key.removeprefix("limits."): given[name] for name in _LIMIT_OPTIONS if name in given}
 
     @property
     def has_limits(self) -> bool:
@@ -148,7 +149,7 @@ class _Options:
     "ssh_config",
     "start_timeout_s",
     *SAFETY,
-    *_BOUNDS,
+    *_LIMIT_OPTIONS,
     time_limit_s="Length of each run on hosts. Default: 120 s, or longer if the system's bounds need it.",
     speedup="Divide the system's timeouts by N for four fifths of the time. 1: only your own settings. Default: as "
     "much as the system allows.",
@@ -202,7 +203,7 @@ def _check_options(options: _Options) -> None:
             "--resume continues a campaign with its own systems, hosts and seeds",
             remedy="Leave out the options that change them, or start a new campaign.",
         )
-    if not options.systems and (options.changes or options.bounds or (options.init and options.plan_keys())):
+    if not options.systems and (options.changes or options.target_limits or (options.init and options.plan_keys())):
         raise UsageError("these options need a system", remedy=_NAME_YOUR_SYSTEM)
     if options.systems and options.path and not options.init:
         raise UsageError(
@@ -270,7 +271,9 @@ def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
     if options.systems or "speedup" in options.of_run:
         return options.of_run.get("speedup")
     path = options.path or DEFAULT
-    return plan.time.speedup if provenance.in_run(path) or "speedup" in toml.read(path).get("time", {}) else None
+    if provenance.in_run(path) or "speedup" in toml.read(path, file_format="campaign plan").get("time", {}):
+        return plan.time.speedup
+    return None
 
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
@@ -303,7 +306,7 @@ def _resume(options: _Options) -> int:
 def _print_forecast(expected: forecast.Forecast, as_json: bool, speeds: Sequence[str] = ()) -> int:
     lines = [*forecast.describe(expected, verbose=current().verbose), *speeds]
     click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(lines))
-    return exit_codes.VALID
+    return exit_codes.PASSED
 
 
 def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
@@ -364,7 +367,7 @@ def _document(options: _Options) -> Document:
     label = "-".join(dict.fromkeys(plans.system_label(run.system) for run in runs))
     name = f"{label}-campaign" if len(label) <= 30 else "campaign"
     targets = [_target_table(run, sorted({len(spec.names) for spec in specs})) for run in runs]
-    targets = [target | {"bounds": options.bounds} if options.bounds else target for target in targets]
+    targets = [target | {"limits": options.target_limits} if options.target_limits else target for target in targets]
     return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
 
 
@@ -466,7 +469,7 @@ def _summary(folder: Path) -> dict[str, Any]:
     """The content of summary.json.  Warns if the session could not write it at its end."""
     result: dict[str, Any] = {}
     try:
-        result = json.loads((folder / "summary.json").read_bytes())
+        result = json.loads(_old_files.upgrade_saved((folder / "summary.json").read_bytes(), "summary.json"))
         written = result["running"] is False
     except (OSError, *JSON_ERRORS, KeyError, TypeError):
         written = False

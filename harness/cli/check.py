@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from onethrone.checker.damage import worst_first
 from onethrone.checker.history import HistoryError, read
+from onethrone.checker.impact import worst_first
 from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Result, Violation
@@ -33,20 +33,20 @@ from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
 
 if TYPE_CHECKING:
+    from onethrone.harness.report.explanation import Explanation
     from onethrone.harness.report.outputs.ci_files import CiFiles
-    from onethrone.harness.report.story import Story
 
 VIOLATIONS_SHOWN = 10
 
 
 @click.command("check")
 @click.argument("path", type=RunPath(or_campaign=True))
-@flag("promises")
+@flag("guarantees")
 @TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
 @VERBOSE
 @ci_options.given
-def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
+def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
     """Judge a run's history again. PATH is a run's folder or a history.jsonl.
 
     Exits with 0 if every promise held, 1 if one was broken, and 2 if the history does not show enough to tell.
@@ -58,15 +58,15 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
         from onethrone.harness.campaign.outputs import junit, markdown
         from onethrone.harness.cli.campaign import print_results
 
-        if promises:
-            raise UsageError("a campaign is not checked again", where="--promise", remedy="Give one of its runs.")
+        if guarantees:
+            raise UsageError("a campaign is not checked again", where="--guarantee", remedy="Give one of its runs.")
         code = print_results(resolve(path), as_json)
         if ci:
             campaign = results.read(resolve(path))
             ci.write(junit.junit(campaign), markdown.markdown(campaign))
         sys.exit(code)
     try:
-        verdict = check_with_progress(path, promises, trusted, run_custom=True)
+        verdict = check_with_progress(path, guarantees, trusted, run_custom=True)
     except HistoryError as error:
         message = str(UsageError(str(error)))  # shortens a path of any length
         click.echo(f"onethrone: {message}", err=True)
@@ -85,19 +85,19 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
 
 
 def check_with_progress(
-    path: Path, promises: tuple[str, ...] = (), trusted: bool = False, *, run_custom: bool = False
+    path: Path, guarantees: tuple[str, ...] = (), trusted: bool = False, *, run_custom: bool = False
 ) -> Verdict:
     """`check`, which shows how far it is if the history is large.
 
     The run's custom promises run again with `run_custom`, or if more are given.  Otherwise their saved results stay.
     """
     with working("checking the history") as work:
-        if not promises and not (run_custom and run_op.custom_promises(path)):
+        if not guarantees and not (run_custom and run_op.custom_guarantees(path)):
             return verdict_file.recheck(path, work.advance)
         from onethrone.harness.plan import custom  # slow to import
 
         with contextlib.redirect_stdout(sys.stderr):  # what a promise prints must not get into our JSON
-            return check(path, work.advance, custom.promises_of_run(path, promises, trusted=trusted))
+            return check(path, work.advance, custom.guarantees_of_run(path, guarantees, trusted=trusted))
 
 
 def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
@@ -116,18 +116,18 @@ def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
     return (incident_text.render if current().verbose else incident_text.brief)(resolve(path), verdict)
 
 
-def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Story] | None:
+def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Explanation] | None:
     """What tells the story of each violation, from one more pass over the history; None if there are none."""
     if not verdict.violations:
         return None
     from onethrone.harness.report.causes.record import RunRecord  # slow to import, and rarely needed
-    from onethrone.harness.report.story import tell
+    from onethrone.harness.report.explanation import tell
 
     with working("looking for causes"):
         return partial(tell, RunRecord.of(read(path), verdict.worst_first))
 
 
-def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) -> str:
+def render(verdict: Verdict, explain: Callable[[Violation], Explanation] | None = None) -> str:
     """The verdict for a terminal: a sentence, a line per promise, what was broken, why it is unknown, and notes.
 
     With `story`, each violation has its cause, and the worst one of each promise has its whole story.
@@ -135,20 +135,20 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
     lines = [verdict.summary, ""]
     width = max(len(result.name) for result in verdict.results)
     for result in verdict.results:
-        word = result.status.replace("invalid", "INVALID")
-        lines.append(f"  {result.name:<{width}}  {word:<10}  {_stats(result)}".rstrip())
+        word = result.status.replace("failed", "FAILED")
+        lines.append(f"  {result.name:<{width}}  {word:<12}  {_stats(result)}".rstrip())
     if account := verdict.account_s:
-        promise = next(result.name for result in verdict.results if "account_s" in result.stats)
-        times = [f"{label(promise, f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
+        guarantee = next(result.name for result in verdict.results if "account_s" in result.stats)
+        times = [f"{label(guarantee, f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
         lines += ["", ", ".join(times).capitalize()]
     results = {result.name: result for result in verdict.results}
-    for promise in dict.fromkeys(violation.promise for violation in verdict.worst_first):
-        lines += ["", *_violations(results[promise], story)]
+    for guarantee in dict.fromkeys(violation.guarantee for violation in verdict.worst_first):
+        lines += ["", *_violations(results[guarantee], explain)]
     for title, cases in {
         "Overlaps that no lease can prevent": verdict.limits,
         "Waits that missed only the bound of the divided timeouts": verdict.fast_misses,
-        "Consequences of data faults": verdict.fault_damage,
-        "Outages under wrong names": verdict.name_outages,
+        "Consequences of data faults": verdict.fault_impact,
+        "Outages under wrong names": verdict.dns_outages,
     }.items():
         lines += ["", *_set_aside(title, cases)] if cases else []
     if verdict.reasons:
@@ -185,14 +185,14 @@ def _stats(result: Result) -> str:
     )
 
 
-def _violations(result: Result, story: Callable[[Violation], Story] | None) -> list[str]:
+def _violations(result: Result, explain: Callable[[Violation], Explanation] | None) -> list[str]:
     lines = [f"{result.name}: broken {plural(result.violation_count, 'time')}"]
     for position, violation in enumerate(worst_first([result])[:VIOLATIONS_SHOWN]):
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
         ops, servers = ", ".join(map(str, violation.ops)), ", ".join(violation.servers)
         lines.append(f"      ops {ops}; servers {servers or 'none'}")
-        if story is not None:
-            why, *events = str(story(violation)).splitlines()
+        if explain is not None:
+            why, *events = str(explain(violation)).splitlines()
             lines += [f"      why: {why}", *(f"      {event}" for event in events if not position)]
     if result.violation_count > VIOLATIONS_SHOWN:
         lines.append(f"  ... and {result.violation_count - VIOLATIONS_SHOWN} more")

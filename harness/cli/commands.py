@@ -18,8 +18,9 @@ import click
 
 from onethrone.checker import synonyms
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
+from onethrone.harness.cli import old_options
 from onethrone.harness.common import exit_codes
-from onethrone.harness.common.exit_codes import HARNESS_FAILED, VALID, WRONG_INPUT
+from onethrone.harness.common.exit_codes import HARNESS_FAILED, PASSED, WRONG_INPUT
 from onethrone.harness.common.terminal import OutputLost, escaped_streams
 from onethrone.harness.results.folder import folder_of_error
 
@@ -78,6 +79,14 @@ class _Commands(click.Group):
 
             add_completers(command)
         return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, arguments = super().resolve_command(ctx, args)
+        if command is not None:
+            arguments = old_options.upgrade(command, arguments, quiet=ctx.resilient_parsing)
+        return name, command, arguments
 
     def invoke(self, ctx: click.Context) -> Any:
         from onethrone.harness.common.progress import Progress
@@ -171,7 +180,7 @@ def _exit_code(arguments: list[str] | None) -> int:
         return stop.exit_code
     except BaseException as error:  # noqa: BLE001 - the last resort: a defect of ours must not look like a verdict
         return _report_error(error, "--json" in (sys.argv[1:] if arguments is None else arguments))
-    return result if isinstance(result, int) else VALID
+    return result if isinstance(result, int) else PASSED
 
 
 def _report_error(error: BaseException, as_json: bool) -> int:

@@ -44,7 +44,7 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
     """
     completer_class = get_completion_class(shell)
     assert completer_class is not None
-    # click's script for fish splits at every comma; ours in `--kinds kill,pause` belong to the value.
+    # click's script for fish splits at every comma; ours in `--faults kill,pause` belong to the value.
     text = (
         completer_class(ctx.find_root().command, {}, "onethrone", VARIABLE)
         .source()
@@ -77,13 +77,17 @@ def bugs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Co
     return [CompletionItem(name) for name in [*names(), *others] if name.startswith(incomplete)]
 
 
-def kinds(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def fault_types(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Kinds of fault, the last of a list with commas."""
-    from onethrone.nemesis.faults import KINDS
+    from onethrone.nemesis.faults import FAULT_TYPES
 
     done, comma, last = incomplete.rpartition(",")
     taken = done.split(",")
-    return [CompletionItem(f"{done}{comma}{kind}") for kind in KINDS if kind.startswith(last) and kind not in taken]
+    return [
+        CompletionItem(f"{done}{comma}{fault_type}")
+        for fault_type in FAULT_TYPES
+        if fault_type.startswith(last) and fault_type not in taken
+    ]
 
 
 def runs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -120,7 +124,7 @@ def _is_campaign(folder: Path) -> bool:
 
 COMPLETERS: dict[str, Completer] = {
     "bug": bugs,
-    "kinds": kinds,
+    "faults": fault_types,
     "path": runs,
     "run": runs,
     "schedule": runs,
@@ -142,6 +146,8 @@ class _CompletedType(click.ParamType[object]):
 def add_completers(command: click.Command) -> None:
     """Let a command, and those below it, complete the values that are known."""
     for param in command.params:
+        if command.name == "failover" and param.name == "faults":
+            continue  # it takes other names, such as the shapes of a partition
         # An argument with a metavar of its own ([PLAN.toml|FOLDER]) is not a run.
         if param.name in COMPLETERS and not (isinstance(param, click.Argument) and param.metavar):
             param.type = _CompletedType(COMPLETERS[param.name])

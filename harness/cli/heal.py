@@ -79,7 +79,7 @@ def heal(
     if any(states.get("live") for states in outcomes.values()):
         click.echo("onethrone: the hosts of an active run were left alone; --force stops it", err=True)
         return exit_codes.WRONG_INPUT
-    return exit_codes.VALID
+    return exit_codes.PASSED
 
 
 def hosts_from_options(hosts_option: str | None, ssh_config: Path | None) -> HostSpec:

@@ -99,7 +99,7 @@ def check(
         click.echo(render(reports, verbose=progress.current().verbose))
         click.echo(reach.render())
     usable = all(report.usable for report in reports) and not reach.problems
-    return exit_codes.VALID if usable else exit_codes.WRONG_INPUT
+    return exit_codes.PASSED if usable else exit_codes.WRONG_INPUT
 
 
 @hosts.command()

@@ -1,4 +1,4 @@
-"""`onethrone list`: the names that --system, --store, --kinds, --bug, --promise and --workload take."""
+"""`onethrone list`: the names that --system, --store, --faults, --bug, --guarantee and --workload take."""
 
 from __future__ import annotations
 
@@ -35,20 +35,25 @@ def _stores() -> Iterator[Row]:
 
 
 def _faults() -> Iterator[Row]:
-    from onethrone.nemesis.faults import KINDS, default_kinds
+    from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
-    for name, kind in KINDS.items():
-        yield {"name": name, "description": kind.doc, "needs": kind.needs, "default": name in default_kinds()}
+    for name, fault_type in FAULT_TYPES.items():
+        yield {
+            "name": name,
+            "description": fault_type.doc,
+            "needs": fault_type.needs,
+            "default": name in default_fault_types(),
+        }
 
 
 def _bugs() -> Iterator[Row]:
     from onethrone.node import bugs
 
     for bug in map(bugs.info, bugs.names()):
-        yield {"name": bug.name, "description": bug.description, "breaks": bug.promise}
+        yield {"name": bug.name, "description": bug.description, "violates": bug.guarantee}
 
 
-def _own(kind: Literal["promise", "workload"]) -> Iterator[Row]:
+def _own(kind: Literal["guarantee", "workload"]) -> Iterator[Row]:
     from onethrone.checker.custom import description_of
     from onethrone.harness.plan import custom
 
@@ -60,13 +65,13 @@ def _own(kind: Literal["promise", "workload"]) -> Iterator[Row]:
         yield {"name": name, "description": description}
 
 
-def _promises() -> Iterator[Row]:
+def _guarantees() -> Iterator[Row]:
     from onethrone.checker import catalog
     from onethrone.checker.vocabulary import ZAB
 
-    for name, promise in catalog.promises().items():
-        yield {"name": name, "description": ZAB.fill(promise.statement), "built_in": True}
-    yield from _own("promise")
+    for name, guarantee in catalog.guarantees().items():
+        yield {"name": name, "description": ZAB.fill(guarantee.statement), "built_in": True}
+    yield from _own("guarantee")
 
 
 def _workloads() -> Iterator[Row]:
@@ -78,9 +83,12 @@ def _workloads() -> Iterator[Row]:
 _LISTS = {
     "systems": (_systems, "Choose one with --system NAME, or describe yours in a file: --system ./mine.toml"),
     "stores": (_stores, "Choose one with --store NAME --candidate COMMAND. Any other system can be a store, too."),
-    "faults": (_faults, "Choose some with --kinds A,B. `onethrone hosts check` shows which your hosts support."),
+    "faults": (_faults, "Choose some with --faults A,B. `onethrone hosts check` shows which your hosts support."),
     "bugs": (_bugs, "Plant one in Onethrone's own server with --bug NAME, to test the harness itself."),
-    "promises": (_promises, "Add one that is installed with --promise NAME, or yours with --promise FILE.py:NAME."),
+    "guarantees": (
+        _guarantees,
+        "Add one that is installed with --guarantee NAME, or yours with --guarantee FILE.py:NAME.",
+    ),
     "workloads": (_workloads, "Choose one with --workload NAME, or yours with --workload FILE.py:CLASS."),
 }
 
@@ -100,7 +108,7 @@ def list_command(subject: str, as_json: bool) -> None:
 
 
 def _describe(row: Row) -> str:
-    notes = [f"{fact} {row[fact]}" for fact in ("needs", "breaks") if row.get(fact)]
+    notes = [f"{fact} {row[fact]}" for fact in ("needs", "violates") if row.get(fact)]
     notes += ["default"] if row.get("default") else []
     notes += ["built in"] if row.get("built_in") else []
     return f"{row['description']} [{'; '.join(notes)}]" if notes else str(row["description"])

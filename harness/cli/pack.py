@@ -74,7 +74,7 @@ def _to_supply(packed: Pack, run: Path) -> Iterator[str]:
         for file in dict.fromkeys(file for text in plan.hosts.systems.values() for file in notation.files_in(text)):
             if file != plan.system:
                 yield f"the pack does not include {file}; send that too, and its receiver must name it in --system"
-        for reference in (plan.system, *(plan.promises or ()), plan.workload.custom_client):
+        for reference in (plan.system, *(plan.guarantees or ()), plan.workload.custom_client):
             module = reference.rpartition(":")[0]
             if all(part.isidentifier() for part in module.split(".")) and not module.endswith(".py"):
                 yield f"the pack does not include the module {module}; its receiver needs it in the working directory"

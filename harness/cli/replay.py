@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON, VERBOSE, RunPath
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import current
-from onethrone.harness.results.verdict_file import saved_promises
+from onethrone.harness.results.verdict_file import saved_guarantees
 
 
 @click.command()
@@ -67,12 +67,12 @@ def replay(
             write=click.echo,
             ask=input if on_terminal else None,
         )
-        return exit_codes.VALID if same else exit_codes.INVALID
+        return exit_codes.PASSED if same else exit_codes.FAILED
 
-    result = replay_run(run, server, planted_bug, saved_promises(run))
+    result = replay_run(run, server, planted_bug, saved_guarantees(run))
     click.echo(json.dumps(result.to_json()) if as_json else result.text(verbose=current().verbose))
     if result.differences or result.verdict_same is False:
-        return exit_codes.INVALID
+        return exit_codes.FAILED
     if result.damaged:
         return exit_codes.WRONG_INPUT
-    return exit_codes.UNKNOWN if result.missing else exit_codes.VALID
+    return exit_codes.INCONCLUSIVE if result.missing else exit_codes.PASSED

@@ -54,7 +54,7 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
       onethrone run --plan results/latest/plan.toml
       onethrone run --schedule results/latest
       onethrone run --schedule results/latest --repeat times
-      onethrone run --schedule results/latest --hosts lab:5 --kinds kill,pause
+      onethrone run --schedule results/latest --hosts lab:5 --faults kill,pause
     """
     from onethrone.harness.runs.run import execute
 
@@ -62,13 +62,13 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
     if schedule:
         options["schedule"] = schedule = folders.resolve(schedule)  # `latest` may move while we read
     options = with_system(options)
-    foreign = untrusted(options) if dry_run else None
-    if foreign and any(item.reaches_plug_in for item in foreign.unsafe):
-        return _dry_run_unloaded(foreign, schedule, as_json)
+    untrusted_plan = untrusted(options) if dry_run else None
+    if untrusted_plan and any(item.reaches_plug_in for item in untrusted_plan.unsafe):
+        return _dry_run_unloaded(untrusted_plan, schedule, as_json)
     resources = click.get_current_context().with_resource(ExitStack())
     plan, notices = plan_of(options, resources, dry_run=dry_run, default_lab=False)
     if dry_run:
-        return _dry_run(plan, as_json, foreign is not None)
+        return _dry_run(plan, as_json, untrusted_plan is not None)
 
     progress = Progress(quiet=quiet)
     for line in notices:
@@ -96,41 +96,41 @@ def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> No
     if as_json:
         click.echo(json.dumps(outcome.to_json() | ({"comparison": comparison.to_dict()} if comparison else {})))
         return
-    path, with_story = outcome.folder.path, not (progress.quiet or outcome.failure or outcome.repair)
+    path, with_explanation = outcome.folder.path, not (progress.quiet or outcome.failure or outcome.repair)
     if not progress.quiet:
         progress.print("")
     if comparison:
         click.echo(f"{comparison}\n")
     if not progress.verbose:
-        click.echo(outcome.around(conclusion(path, outcome.verdict, with_story=with_story)))
+        click.echo(outcome.around(conclusion(path, outcome.verdict, with_explanation=with_explanation)))
         return
     click.echo(outcome.summary)
-    if with_story and outcome.valid is False:
+    if with_explanation and outcome.valid is False:
         with warn_on_error(f"{path}: the story cannot be told"):
             click.echo(f"\n{brief(path, outcome.verdict)}", err=True)
 
 
-def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:
+def _dry_run(plan: plans.Plan, as_json: bool, is_untrusted: bool) -> int:
     """Print what a run would do; as JSON the schedule, as --schedule takes it."""
     from onethrone.harness.runs import dry_run
     from onethrone.harness.runs.scheduling import run_schedule
 
-    result = dry_run.dry_run(plan, foreign=foreign, verbose=current().verbose)
+    result = dry_run.dry_run(plan, is_untrusted=is_untrusted, verbose=current().verbose)
     click.echo(result.schedule.to_json() if as_json else result.text)
     for weakness in run_schedule.weaknesses(plan):
         click.echo(f"warning: {weakness}", err=True)
-    return exit_codes.VALID
+    return exit_codes.PASSED
 
 
-def _dry_run_unloaded(foreign: trust.Untrusted, schedule: Path | None, as_json: bool) -> int:
+def _dry_run_unloaded(untrusted_plan: trust.Untrusted, schedule: Path | None, as_json: bool) -> int:
     """The same for a foreign plan whose system cannot be created without running the plan's code."""
     from onethrone.harness.runs import dry_run
 
-    plan = read(foreign.path)
+    plan = read(untrusted_plan.path)
     if schedule is not None:
         plan = plan.with_key("nemesis.schedule", str(schedule_file(schedule)))
-    fixed_schedule, text = dry_run.without_system(plan, foreign)
+    fixed_schedule, text = dry_run.without_system(plan, untrusted_plan)
     if as_json and fixed_schedule is None:
-        raise foreign
+        raise untrusted_plan
     click.echo(fixed_schedule.to_json() if as_json and fixed_schedule else text)
-    return exit_codes.VALID
+    return exit_codes.PASSED

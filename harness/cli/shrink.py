@@ -44,7 +44,7 @@ from onethrone.harness.plan import supplies
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
-from onethrone.harness.results.run_op import custom_promises
+from onethrone.harness.results.run_op import custom_guarantees
 from onethrone.harness.runs.options import (
     limits_of,
     schedule_file,
@@ -69,7 +69,7 @@ class _Options:
 
     run: Path
     out: Path | None
-    promise: str
+    guarantee: str
     bug: str | None
     budget: float
     runs_max: int
@@ -91,7 +91,7 @@ class _Options:
 @click.argument("run", type=RunPath(needs_faults=True))
 @click.option("--out", type=click.Path(path_type=Path), help="The folder to write. Default: a new one in --results.")
 @click.option(
-    "--promise",
+    "--guarantee",
     metavar="NAME",
     default="",
     show_default=False,
@@ -133,7 +133,7 @@ def shrink_command(options: Options, **values: Any) -> int:
     from onethrone.harness.results import folder as folders
     from onethrone.harness.shrink import NotReproduced
 
-    values["promise"] = values["promise"] and _known_promise(values["promise"].replace("_", "-"), values["run"])
+    values["guarantee"] = values["guarantee"] and _known_guarantee(values["guarantee"].replace("_", "-"), values["run"])
     given = _Options(of_run=options, **values)
     plan = _check_run(given)
     run_folder = None if given.out else folders.create(given.results, NAME)
@@ -149,7 +149,7 @@ def shrink_command(options: Options, **values: Any) -> int:
             _link_or_discard(run_folder)
 
 
-def _known_promise(name: str, run: Path) -> str:
+def _known_guarantee(name: str, run: Path) -> str:
     """The promise that a user means, perhaps by the word of the run's report.  Raises UsageError."""
     from onethrone.harness.plan import custom
     from onethrone.harness.plan.file import read
@@ -157,16 +157,16 @@ def _known_promise(name: str, run: Path) -> str:
     from onethrone.harness.results import verdict_file
 
     folder = run if run.is_dir() else run.parent
-    planned = read(folder / "plan.toml").promises if (folder / "plan.toml").is_file() else None
-    known = [*catalog.promises(), *custom_promises(run), *map(custom.name_of, planned or ())]
+    planned = read(folder / "plan.toml").guarantees if (folder / "plan.toml").is_file() else None
+    known = [*catalog.guarantees(), *custom_guarantees(run), *map(custom.name_of, planned or ())]
     name = synonyms.resolve(name, known)
     if name in known:
         return name
     verdict = verdict_file.read(folder / "results.json")
-    if meant := [promise for promise in known if verdict and in_own_words(promise, verdict.words) == name]:
+    if meant := [guarantee for guarantee in known if verdict and in_own_words(guarantee, verdict.words) == name]:
         return meant[0]
-    remedy = f"This run broke {join_with_and(verdict.broken)}." if verdict and verdict.broken else ""
-    raise UsageError(f"there is no promise {name!r}{did_you_mean(name, known)}", where="--promise", remedy=remedy)
+    remedy = f"This run broke {join_with_and(verdict.violated)}." if verdict and verdict.violated else ""
+    raise UsageError(f"there is no promise {name!r}{did_you_mean(name, known)}", where="--guarantee", remedy=remedy)
 
 
 def _check_run(options: _Options) -> Plan | None:
@@ -176,14 +176,14 @@ def _check_run(options: _Options) -> Plan | None:
     run = options.run
     if options.failures > options.tries:
         raise UsageError(f"--failures {options.failures} needs --tries {options.failures} or more")
-    plan = _plan_on_hosts(run, "trust" in options.of_run, options.promise, supplies.Supplies.of(options.of_run))
+    plan = _plan_on_hosts(run, "trust" in options.of_run, options.guarantee, supplies.Supplies.of(options.of_run))
     if "max_down" in options.of_run or "never" in options.of_run:
         if plan is None:
             raise UsageError(
                 "--max-down and --never are for hosts, and this run is shrunk in the simulator",
                 remedy="Leave them out.",
             )
-        with_schedule = plan.with_key("nemesis.schedule", str(schedule_file(run))).with_key("nemesis.kinds", ())
+        with_schedule = plan.with_key("nemesis.schedule", str(schedule_file(run))).with_key("nemesis.faults", ())
         within_limits(with_schedule, options.of_run)
         plan = plan.limited(limits_of(options.of_run))
     if plan is None:
@@ -215,7 +215,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
             jobs=jobs,
             log=progress.log,
             update=work.describe,
-            promise=options.promise,
+            guarantee=options.guarantee,
             bug=options.planted_bug,
         )
     if options.as_json:
@@ -225,7 +225,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
         again = shlex.join(["onethrone", "simulate", "--schedule", str(folder)])
         steps = [_pytest(str(shrunk.test)), again if progress.verbose else ""]
         _conclude(shrunk, shrunk.complete, folder, [], steps, options.quiet)
-    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
+    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
 
 
 def _pytest(test: str) -> str:
@@ -238,21 +238,21 @@ def _conclude(
     shrunk: ShrinkResult | ShrunkOnHosts, is_complete: bool, run: Path, rows: list[Row], steps: list[str], quiet: bool
 ) -> None:
     """Print the story of the smallest case's failing `run`, and the result with more `rows`."""
-    from onethrone.harness.report.next_steps import story_of
+    from onethrone.harness.report.next_steps import explanation_of
     from onethrone.harness.results import verdict_file
 
     with warn_on_error(f"{run}: the story cannot be told"):
-        if not quiet and (story := story_of(run, shrunk.promise)):
-            click.echo(story.replace("\n", "\n  ") + "\n")
+        if not quiet and (explanation := explanation_of(run, shrunk.guarantee)):
+            click.echo(explanation.replace("\n", "\n  ") + "\n")
     verdict = verdict_file.read(run / "results.json")
-    damage = (
-        [each.text for each in verdict.damage if catalog.promise_of(each.code) == shrunk.promise] if verdict else []
+    impact = (
+        [each.text for each in verdict.impact if catalog.guarantee_of(each.code) == shrunk.guarantee] if verdict else []
     )
     faults = f"{shrunk.faults} of {plural(shrunk.faults_before, 'fault')}"
-    headline = f"Shrunk: {shrunk.promise} is broken with {faults}, on {shrunk.servers} servers."
+    headline = f"Shrunk: {shrunk.guarantee} is broken with {faults}, on {shrunk.servers} servers."
     why = "it was interrupted" if shrunk.interrupted else "give it a larger --budget or more --runs"
     rows = [
-        ("Damage", damage[:1]),
+        ("Damage", impact[:1]),
         *rows,
         ("Tested", f"{plural(shrunk.runs, 'run')} in {durations.text(shrunk.took_s)}"),
         ("Not tested", "" if is_complete else f"smaller cases: {why}"),
@@ -270,7 +270,7 @@ def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
         print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
     if as_json:
         click.echo(json.dumps({"error": str(error), **files}))
-    return exit_codes.UNKNOWN
+    return exit_codes.INCONCLUSIVE
 
 
 def _link_or_discard(run_folder: RunFolder) -> None:
@@ -284,13 +284,13 @@ def _has_files(folder: Path) -> bool:
     return folder.is_dir() and any(folder.iterdir())
 
 
-def _plan_on_hosts(run: Path, trusted: bool, promise: str, supplied: supplies.Supplies) -> Plan | None:
+def _plan_on_hosts(run: Path, trusted: bool, guarantee: str, supplied: supplies.Supplies) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
     from onethrone.harness.plan import checks, custom
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
     from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
-    from onethrone.harness.simulator.source_run import broken_promises
+    from onethrone.harness.simulator.source_run import violated_guarantees
     from onethrone.harness.systems import registry
 
     file = (run if run.is_dir() else run.parent) / "plan.toml"
@@ -298,14 +298,16 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str, supplied: supplies.Su
     if not file.is_file():
         return None
     plan = read(file)
-    promise = promise or next(iter(broken_promises(file.with_name("results.json")) or ()), "")
-    is_custom = promise in map(custom.name_of, plan.promises or ())  # the simulator runs no code of the user's
+    guarantee = guarantee or next(iter(violated_guarantees(file.with_name("results.json")) or ()), "")
+    is_custom = guarantee in map(custom.name_of, plan.guarantees or ())  # the simulator runs no code of the user's
     if not is_custom and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
         return None  # the simulator needs nothing that the plan brings
     if is_custom:
-        refuse_if_it_needs_its_test(file.parent, promise, "shrink")
+        refuse_if_it_needs_its_test(file.parent, guarantee, "shrink")
     plan = checks.check(load(file, Trust(trusted), of_run=True, supplied=supplied), file)
-    return custom.for_search(plan, promise) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
+    return (
+        custom.for_search(plan, guarantee) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
+    )
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
@@ -315,7 +317,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.plan.trust import Trust
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
-    promises, suspects = _what_broke(options, schedule)
+    guarantees, suspects = _what_was_violated(options, schedule)
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)
     progress.announce(
@@ -325,10 +327,10 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         progress.announce(notice)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(
-            plan, schedule, promises, suspects, folder, effort, progress, Trust("trust" in options.of_run)
+            plan, schedule, guarantees, suspects, folder, effort, progress, Trust("trust" in options.of_run)
         )
-    cases = {case.promise: case.below(folder) for case in shrunk.cases}
-    test = cases.pop(shrunk.promise).test or None
+    cases = {case.guarantee: case.below(folder) for case in shrunk.cases}
+    test = cases.pop(shrunk.guarantee).test or None
     if options.as_json:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
@@ -339,32 +341,32 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         again = _pytest(test) if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
         steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]
         _conclude(shrunk, shrunk.whole, folder / "failing", rows, steps, options.quiet)
-    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
+    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
 
 
-def _what_broke(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:
+def _what_was_violated(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:
     """The promises to keep broken, worst first, and the suspects if the run has a history.  Raises UsageError."""
     from onethrone.checker.history import HistoryError
     from onethrone.checker.schema import InvalidValue
     from onethrone.harness.experiments.suspects import Suspects, find_suspects
     from onethrone.harness.results.verdict_file import recheck
-    from onethrone.harness.simulator.source_run import broken_promises
+    from onethrone.harness.simulator.source_run import violated_guarantees
 
     run = options.run if options.run.is_dir() else options.run.parent
-    named = catalog.current_names([options.promise], custom_promises(run))[:1] if options.promise else ()
+    named = catalog.current_names([options.guarantee], custom_guarantees(run))[:1] if options.guarantee else ()
     if schedule_file(options.run).name == "schedule.json":  # the history beside another file is of other faults
         with contextlib.suppress(HistoryError, InvalidValue):
             verdict = recheck(run)
-            if named and verdict.broken and named[0] not in verdict.broken:
-                raise UsageError(f"{run}: this run did not break {named[0]}; it broke: {', '.join(verdict.broken)}")
-            if promises := named or tuple(dict.fromkeys(violation.promise for violation in verdict.worst_first)):
-                return promises, find_suspects(run, verdict, schedule, promises[0])
-    promises = named or broken_promises(run / "results.json") or ()
-    if not promises:
+            if named and verdict.violated and named[0] not in verdict.violated:
+                raise UsageError(f"{run}: this run did not break {named[0]}; it broke: {', '.join(verdict.violated)}")
+            if guarantees := named or tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first)):
+                return guarantees, find_suspects(run, verdict, schedule, guarantees[0])
+    guarantees = named or violated_guarantees(run / "results.json") or ()
+    if not guarantees:
         raise UsageError(
-            f"{options.run}: no verdict beside it names a broken promise", remedy="Name one with --promise."
+            f"{options.run}: no verdict beside it names a broken promise", remedy="Name one with --guarantee."
         )
-    return promises, Suspects()
+    return guarantees, Suspects()
 
 
 class _Interrupt:

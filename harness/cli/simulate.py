@@ -37,7 +37,7 @@ from onethrone.harness.simulator.bug_search import (
     find_bug,
 )
 from onethrone.harness.simulator.nemesis import models_of
-from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.parameters import generate_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
@@ -161,7 +161,7 @@ def simulate_command(**values: Any) -> int:
         if seed is not None:
             return _run_one(saver, seed, options)
         if spec.schedule is None:  # a length that is too short is one error, not one for each seed
-            schedule_for_seed(0, spec.servers, spec.settings, draw_parameters(0))
+            schedule_for_seed(0, spec.servers, spec.settings, generate_parameters(0))
         else:  # and so is a fault that cannot be simulated
             models_of(spec.schedule)
         progress = Progress(quiet=options.quiet)
@@ -235,7 +235,7 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
             "summary": run.verdict.summary,
             "seed": seed,
             "failovers": run.verdict.failovers,
-            "broken": run.broken,
+            "violated": run.violated,
             "failures": run.failures,
             "run": str(folder),
             "folder": str(folder),
@@ -246,7 +246,7 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
         }
         click.echo(json.dumps(result))
     elif not (current().verbose or run.failures):
-        click.echo(conclusion(folder, run.verdict, with_story=not options.quiet))
+        click.echo(conclusion(folder, run.verdict, with_explanation=not options.quiet))
     else:
         click.echo(run.verdict.summary)
         for failure in run.failures:
@@ -377,12 +377,12 @@ def _sweep_json(
     spec = saver.spec
     runs = tally.runs
     reproduced = {}
-    for promise in source.broken or (tuple(sorted(tally.broken)) if spec.schedule is not None else ()):
-        low, high = wilson(tally.broken[promise], runs)
-        reproduced[promise] = {
-            "runs": tally.broken[promise],
+    for guarantee in source.violated or (tuple(sorted(tally.violated)) if spec.schedule is not None else ()):
+        low, high = wilson(tally.violated[guarantee], runs)
+        reproduced[guarantee] = {
+            "runs": tally.violated[guarantee],
             "of": runs,
-            "share": round(tally.broken[promise] / runs, 4) if runs else None,
+            "share": round(tally.violated[guarantee] / runs, 4) if runs else None,
             "interval_95": [round(low, 4), round(high, 4)],
         }
     return {
@@ -391,13 +391,13 @@ def _sweep_json(
         "seeds": runs,
         "failovers": tally.failovers,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
-        "broken": dict(sorted(tally.broken.items())),
+        "violated": dict(sorted(tally.violated.items())),
         "codes": dict(tally.codes.most_common()),
         "failing": [
             {
                 "seed": result.seed,
                 "valid": result.valid,
-                "broken": list(result.broken),
+                "violated": list(result.violated),
                 "codes": list(result.codes),
                 "summary": result.summary,
                 "failures": list(result.failures),
@@ -424,8 +424,8 @@ def _sweep_json(
 def _headline(tally: SweepTally) -> str:
     seeds = plural(tally.runs, "seed")
     if tally.valid is False:
-        promises = join_with_and([promise for promise, _ in tally.broken.most_common()])
-        return f"Invalid: {tally.counts[False]} of {seeds} broke {promises}."
+        guarantees = join_with_and([guarantee for guarantee, _ in tally.violated.most_common()])
+        return f"Invalid: {tally.counts[False]} of {seeds} broke {guarantees}."
     if tally.valid == "unknown":
         unknown = [f"{tally.counts['unknown']} of {seeds} got no verdict"] if tally.counts["unknown"] else []
         return f"Unknown: {'; '.join([*tally.problems, *unknown]) or 'nothing was run'}."
@@ -446,12 +446,12 @@ def _next_command(saver: _RunSaver, tally: SweepTally, saved: dict[int, Path], s
 def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, verbose: bool) -> list[Row]:
     """For a terminal.  `result` is what `--json` prints."""
     failing, listed = result["failing"], None if verbose else LISTED_MAX
-    damage = [f"{catalog.title_of(code)} ({plural(seeds, 'seed')})" for code, seeds in result["codes"].items()]
+    impact = [f"{catalog.title_of(code)} ({plural(seeds, 'seed')})" for code, seeds in result["codes"].items()]
     reasons = [f"seed {one.seed}: {one.summary.strip().splitlines()[-1]}" for one in tally.failing[:1]]
     outage_s, saved = tally.longest.leaderless_s, next((one["run"] for one in failing if one["run"]), None)
     return [
         ("Reason", [truncate(reason, REASON_CHARS_MAX) for reason in reasons] if tally.valid == "unknown" else ""),
-        ("Damage", damage[:listed]),
+        ("Damage", impact[:listed]),
         ("Also", tally.problems if tally.valid is False else ""),
         ("Rate", [_rate(*item) for item in result["reproduced"].items()][:listed]),
         ("Outage", f"at most {format_duration(outage_s)} without a leader" if outage_s and not failing else ""),
@@ -462,9 +462,9 @@ def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, ve
     ]
 
 
-def _rate(promise: str, rate: dict[str, Any]) -> str:
+def _rate(guarantee: str, rate: dict[str, Any]) -> str:
     low, high = (f"{100 * end:.0f}" for end in rate["interval_95"])
-    return f"{promise} in {rate['runs']} of {plural(rate['of'], 'run')} (95 % interval: {low} to {high} %)"
+    return f"{guarantee} in {rate['runs']} of {plural(rate['of'], 'run')} (95 % interval: {low} to {high} %)"
 
 
 def _sweep_details(result: dict[str, Any]) -> Iterator[Row]:

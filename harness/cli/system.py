@@ -90,12 +90,12 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
         file, hosts = scaffold.create_for_compose(path, Path(compose), known_members(Path(compose).absolute()))
         click.echo(f"Wrote {file}.\nCheck its `members`, and fill in what Onethrone cannot know. Then try it:")
         click.echo(f"  onethrone system check {shlex.quote(str(file))} --hosts {hosts}")
-        return exit_codes.VALID
+        return exit_codes.PASSED
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
     click.echo("Change it as you like, then try it:" if source else "Fill in `start`, then see what its servers log:")
     click.echo(f"  onethrone system check {shlex.quote(str(written[0]))} --hosts lab:3")
-    return exit_codes.VALID
+    return exit_codes.PASSED
 
 
 def _init_candidates(path: Path | None, source: str | None, options: CandidateOptions) -> int:
@@ -109,7 +109,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     click.echo(f"Wrote {written}.")
     click.echo("Change it as you like, then try it:" if options.candidate else "Fill in `start`, then try it:")
     click.echo(f"  onethrone system check {shlex.quote(str(written))} --hosts {hosts}")
-    return exit_codes.VALID
+    return exit_codes.PASSED
 
 
 @system.command(short_help="Try a system in a short run, or on recorded logs.")
@@ -122,7 +122,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     "start_timeout_s",
     *candidate_options.KEYWORDS,
     hosts="Try the system in a short run on these hosts.",
-    kinds="Inject only these of the faults kill, partition, step-down and replace-member.",
+    faults="Inject only these of the faults kill, partition, step-down and replace-member.",
 )
 @RESULTS
 @click.option(
@@ -208,7 +208,7 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
     """Loading the system has found every mistake that shows without a run."""
     under_test, hosts = system_of(plan), host_names(plan)
     profile = under_test.profile()
-    claims = [claim for claim in profile.claims if claim.promise in catalog.promises_of(profile.election)]
+    guarantees = [spec for spec in profile.guarantees if spec.guarantee in catalog.guarantees_of(profile.election)]
     for host in hosts:
         server = under_test.server(host)
         server.parser()
@@ -216,22 +216,24 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
         for program in server.needed_programs:
             if program.upload:
                 uploads.require(Path(program.upload))
-    judged = [claim for claim in claims if claim.kind != "reported"]
+    enforced = [spec for spec in guarantees if spec.kind != "reported"]
     if as_json:
-        click.echo(json.dumps({"claims": [claim.promise for claim in judged], "findings": [], "exit_code": 0}))
-        return exit_codes.VALID
-    bounds = [f"{one.promise} ({'always' if one.kind == 'always' else f'within {one.bound_s:g} s'})" for one in judged]
+        click.echo(json.dumps({"guarantees": [spec.guarantee for spec in enforced], "findings": [], "exit_code": 0}))
+        return exit_codes.PASSED
+    deadlines = [
+        f"{one.guarantee} ({'always' if one.kind == 'always' else f'within {one.deadline_s:g} s'})" for one in enforced
+    ]
     if lease := profile.lease:
         assumed = " (assumed)" if lease.assumed else ""
         click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{assumed}")
     for line in profile.assumptions:
         click.echo(line)
     if not profile.provisional:
-        unclaimed = [claim.promise for claim in claims if claim.kind == "reported"]
-        click.echo(f"claimed: {', '.join(bounds) or 'nothing'}\nnot claimed: {', '.join(unclaimed) or 'nothing'}")
+        unenforced = [spec.guarantee for spec in guarantees if spec.kind == "reported"]
+        click.echo(f"claimed: {', '.join(deadlines) or 'nothing'}\nnot claimed: {', '.join(unenforced) or 'nothing'}")
     click.echo("The description is well-formed, but nothing was tried yet.")
     click.echo(f"Next: onethrone system check {described} --hosts {plan.hosts.make}")
-    return exit_codes.VALID
+    return exit_codes.PASSED
 
 
 def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as_json: bool, quiet: bool) -> int:
@@ -243,7 +245,7 @@ def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as
     if result.problems:
         again = f"To try other patterns on the same logs: onethrone system check {described} --log {folder}"
         next_steps = [] if system_of(plan).profile().lease else [again]
-    is_brief = result.exit_code == exit_codes.VALID and not progress.current().verbose
+    is_brief = result.exit_code == exit_codes.PASSED and not progress.current().verbose
     exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps], is_brief)
     if outcome.repair:
         click.echo(outcome.repair, err=as_json)

@@ -44,10 +44,10 @@ def main(argv: list[str]) -> int:
         return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
-    if task == "judge":
-        from onethrone.harness.campaign.jobs.host_run import judge
+    if task == "check":
+        from onethrone.harness.campaign.jobs.host_run import check_run
 
-        judge(campaign, campaign / "runs" / arguments[1], arguments[2], " ".join(arguments[3:]))
+        check_run(campaign, campaign / "runs" / arguments[1], arguments[2], " ".join(arguments[3:]))
     elif task == "notify":
         from onethrone.harness.campaign.outputs.webhook import send
 

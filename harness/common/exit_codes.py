@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from onethrone.checker.results import Valid
 
-VALID, INVALID, UNKNOWN = 0, 1, 2
+PASSED, FAILED, INCONCLUSIVE = 0, 1, 2
 WRONG_INPUT = 254
 """Wrong usage, a bad file, or hosts that cannot be used: something that the user can mend."""
 HARNESS_FAILED = 255
 
-JUDGED = (VALID, INVALID, UNKNOWN)
+VERDICTS = (PASSED, FAILED, INCONCLUSIVE)
 """The command came to a verdict."""
 
 HOSTS_FAILED = "hosts_failed"
@@ -25,4 +25,4 @@ def of(valid: Valid, *, failed: bool = False) -> int:
     """The exit code of a verdict.  `failed`: the harness did not finish, which only a broken promise outweighs."""
     if failed and valid is not False:
         return HARNESS_FAILED
-    return {True: VALID, False: INVALID, "unknown": UNKNOWN}[valid]
+    return {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}[valid]

@@ -21,6 +21,7 @@ from typing import IO, TypeVar
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
 
@@ -46,10 +47,18 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
     return b"".join(parts)
 
 
+def read_saved(path: Path, file_name: str = "") -> bytes:
+    """Reads a JSON file that Onethrone saved, and translates the names of release 0.5 in it. Raises OSError.
+
+    `file_name` is the name under which such a file is usually saved, in case the user has renamed it.
+    """
+    return _old_files.upgrade_saved(read(path), file_name or path.name)
+
+
 def read_record(path: Path, kind: type[T]) -> T | None:
     """A JSON file as this type; None if it is missing, unreadable or damaged."""
     try:
-        return msgspec.json.decode(read(path), type=kind)
+        return msgspec.json.decode(read_saved(path), type=kind)
     except (OSError, *JSON_ERRORS):
         return None
 

@@ -13,7 +13,7 @@ The rules:
 3.  An act has the time of its op, which is the latest at which it may have happened.  So this shows what was seen,
     and the checker says what is sure.
 
-    >>> leaderships = LeaseLeaderships(LeaseTerms("etcd", duration_s=4, takeover_s=6, grace_s=4))
+    >>> leaderships = LeaseLeaderships(LeaseTerms("etcd", duration_s=4, failover_deadline_s=6, grace_s=4))
     >>> for index, (time_s, host, folded) in enumerate([(1, "n2", 0), (5, "n2", 19), (9, "n3", 0)]):
     ...     leaderships.add(Op(index, time_s * 10**9, host, "info", "act", Act(folded=folded)))
     >>> [(one.host, one.since // 10**9, one.until // 10**9, one.acts) for one in leaderships.all]
@@ -33,21 +33,21 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.leases import leaderships as checker
-from onethrone.checker.schema import Act, LeaseTerms
+from onethrone.checker.schema import LeaseTerms, WorkReport
 
 SILENCE_NS = checker.SILENCE_NS
 FOLDED_NS = 35_000_000_000
 """A little more than the longest time between two `act` ops of a candidate that keeps acting."""
 
 
-class ActingSpan(msgspec.Struct, gc=False):
+class WorkSpan(msgspec.Struct, gc=False):
     """Acts without a silence between them, from the first to the last."""
 
     since: int
     until: int
     op: int
     last_op: int
-    acts: int = 1
+    report_count: int = 1
 
 
 class LeaseLeadership(msgspec.Struct):
@@ -55,7 +55,7 @@ class LeaseLeadership(msgspec.Struct):
 
     host: str
     token: int | None
-    spans: list[ActingSpan]
+    spans: list[WorkSpan]
     """At least one, in the order of time."""
     is_silent: bool = True
     """Whether the history says that no act has followed the last one."""
@@ -73,9 +73,9 @@ class LeaseLeadership(msgspec.Struct):
         return self.spans[-1].until
 
     @property
-    def acts(self) -> int:
+    def report_count(self) -> int:
         """The number of its acts, including those that were folded."""
-        return sum(span.acts for span in self.spans)
+        return sum(span.report_count for span in self.spans)
 
     def goes_on(self, now: int) -> bool:
         """Whether the candidate still acts, as far as a growing history shows it."""
@@ -93,7 +93,7 @@ class LeaseLeaderships:
         self._silent: set[str] = set()
         self._all: list[LeaseLeadership] | None = None
         self._pace_ns: dict[str, int] = {}
-        self._acted_at: dict[str, int] = {}
+        self._worked_at: dict[str, int] = {}
         self._forgotten = 0
 
     @property
@@ -112,7 +112,7 @@ class LeaseLeaderships:
         """The leaderships of one candidate."""
         return [leadership for leadership in self.all if leadership.host == host]
 
-    def spans(self) -> list[tuple[ActingSpan, LeaseLeadership]]:
+    def spans(self) -> list[tuple[WorkSpan, LeaseLeadership]]:
         """The spans of all leaderships, by their first act."""
         return sorted(
             ((span, leadership) for leadership in self.all for span in leadership.spans), key=lambda pair: pair[0].since
@@ -131,19 +131,19 @@ class LeaseLeaderships:
 
     def gaps(self, table: Table, until: int) -> list[tuple[int, int]]:
         """The times in which nobody acted by the table, from the first act to `until`, other than within a span."""
-        acting = table.when("acts").recorded | Intervals((span.since, span.until) for span, _ in self.spans())
-        silence_ns = max(map(self.silence_ns, self._acted_at), default=0)
-        gaps = acting.gaps(acting.first_from(-FOREVER), until)
-        return [(since, end) for since, end in gaps if end in acting or end - since > silence_ns]
+        working = table.when("working").recorded | Intervals((span.since, span.until) for span, _ in self.spans())
+        silence_ns = max(map(self.silence_ns, self._worked_at), default=0)
+        gaps = working.gaps(working.first_from(-FOREVER), until)
+        return [(since, end) for since, end in gaps if end in working or end - since > silence_ns]
 
     def add(self, op: Op, is_last: bool = False) -> None:
         """Applies a candidate's op, whose value has the checker's type.  `is_last` says that a silence followed."""
         host, self._all = str(op.process), None
         self._ops.append(op)
-        if isinstance(op.value, Act):
-            if op.value.folded and host in self._acted_at:
-                self._pace_ns[host] = (op.time - self._acted_at[host]) // (op.value.folded + 1)
-            self._acted_at[host] = op.time
+        if isinstance(op.value, WorkReport):
+            if op.value.folded and host in self._worked_at:
+                self._pace_ns[host] = (op.time - self._worked_at[host]) // (op.value.folded + 1)
+            self._worked_at[host] = op.time
             (self._silent.add if is_last else self._silent.discard)(host)
         elif op.f in ("lead", "want") or not self._lease.probed:
             self._silent.add(host)
@@ -187,8 +187,8 @@ class LeaseLeaderships:
                 leaderships.append(latest[part.host])
             leadership = latest[part.host]
             leadership.token = leadership.token if part.token is None else part.token
-            for act in part.acts:
-                self._extend(leadership, act)
+            for report in part.work_reports:
+                self._extend(leadership, report)
         for host, leadership in latest.items():
             leadership.is_silent = host in self._silent or host in self._down
         return leaderships
@@ -198,17 +198,17 @@ class LeaseLeaderships:
         has_asked = part.asked is not None and part.asked.time >= leadership.until
         if part.lead is not None or has_asked or part.token not in (None, leadership.token):
             return False
-        time, resumed = part.acts[0].time, self._resumed[part.host]
+        time, resumed = part.work_reports[0].time, self._resumed[part.host]
         before = bisect_right(resumed, time + SILENCE_NS)  # the end of a stall may be reported after the act
         able_since = max(leadership.until, resumed[before - 1]) if before else leadership.until
         return time - able_since <= self.silence_ns(part.host)
 
-    def _extend(self, leadership: LeaseLeadership, act: Op) -> None:
+    def _extend(self, leadership: LeaseLeadership, report: Op) -> None:
         if not leadership.spans or not (
-            act.value.folded or act.time - leadership.until <= self.silence_ns(leadership.host)
+            report.value.folded or report.time - leadership.until <= self.silence_ns(leadership.host)
         ):
-            leadership.spans.append(ActingSpan(act.time, act.time, act.index, act.index))
+            leadership.spans.append(WorkSpan(report.time, report.time, report.index, report.index))
             return
         span = leadership.spans[-1]
-        span.until, span.last_op = act.time, act.index
-        span.acts += 1 + act.value.folded
+        span.until, span.last_op = report.time, report.index
+        span.report_count += 1 + report.value.folded

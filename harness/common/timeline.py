@@ -48,7 +48,6 @@ from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.membership import Membership
 from onethrone.checker.schema import (
-    Act,
     End,
     FaultOp,
     GroupLabel,
@@ -63,6 +62,7 @@ from onethrone.checker.schema import (
     Started,
     Stopped,
     Want,
+    WorkReport,
 )
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.leaders import LeaderEvent, Leaders, Leadership, LeadershipStart
@@ -75,7 +75,7 @@ STARTING_OPS = 1000
 VERSIONS_MAX = 4
 NOTES_MAX = 1000
 _CANDIDATE_OPS: dict[str, type[msgspec.Struct]] = {
-    "act": Act,
+    "act": WorkReport,
     "lead": Lead,
     "want": Want,
     "started": Started,
@@ -106,7 +106,7 @@ class InjectedFault(msgspec.Struct):
     """
 
     id: str
-    kind: str
+    type: str
     op: int
     outcome: Literal["armed", "unknown", "verified", "failed"] = "unknown"
     requested: int | None = None
@@ -116,7 +116,7 @@ class InjectedFault(msgspec.Struct):
     stop_requested: int | None = None
     stopped: int | None = None
     failed: int | None = None
-    in_doubt: bool = False
+    is_uncertain: bool = False
     """Nobody knows whether its last step took effect."""
     error: str = ""
     hosts: list[str] = []
@@ -141,7 +141,7 @@ class InjectedFault(msgspec.Struct):
     """What each host read back."""
     packets: int | None = None
     """The number of packets that it hit; None if no host counted."""
-    met_nothing: bool = False
+    had_no_effect: bool = False
     """Whether it has ended without meeting a packet, a sync or a lookup.  No total counts it then."""
 
     @property
@@ -152,7 +152,7 @@ class InjectedFault(msgspec.Struct):
     @property
     def counts(self) -> bool:
         """Whether totals count it as a verified fault."""
-        return self.outcome == "verified" and not (self.met_nothing or self.is_load)
+        return self.outcome == "verified" and not (self.had_no_effect or self.is_load)
 
     @property
     def happened(self) -> bool:
@@ -178,7 +178,7 @@ class InjectedFault(msgspec.Struct):
     @property
     def label(self) -> str:
         """Such as "f7 partition bridge"."""
-        return f"{self.id} {self.kind} {self.shape}".rstrip()
+        return f"{self.id} {self.type} {self.shape}".rstrip()
 
     @property
     def takes_down(self) -> list[str]:
@@ -194,13 +194,13 @@ class CandidateState(NamedTuple):
     """What a candidate for a lease does from `time` on."""
 
     time: int
-    doing: Literal["waiting", "acting", "paused", "down"]
+    doing: Literal["waiting", "working", "paused", "down"]
     op: int
     leadership: LeaseLeadership | None = None
     reason: str = ""
 
 
-class Acted(NamedTuple):
+class WorkReported(NamedTuple):
     """A candidate did the leader's work."""
 
     host: str
@@ -236,7 +236,7 @@ class Note(NamedTuple):
     op: int
 
 
-Event = LeaderEvent | Acted | FaultStep | PhaseStart | StatusChange
+Event = LeaderEvent | WorkReported | FaultStep | PhaseStart | StatusChange
 """What an op changed."""
 
 
@@ -383,16 +383,16 @@ class Timeline:
         With `now`, the history is still growing, and a leadership that shows no end goes on.
         """
         layers: list[list[tuple[int, CandidateState | None]]] = [[], [], []]
-        acts, pauses, process = layers
+        work, pauses, process = layers
         for leadership in self.lease_leaderships.of(host):
             for span in leadership.spans:
-                acts += [(span.since, CandidateState(0, "acting", span.op, leadership)), (span.until + 1000, None)]
-        if acts and now is not None and self.lease_leaderships.of(host)[-1].goes_on(now):
-            acts.pop()
+                work += [(span.since, CandidateState(0, "working", span.op, leadership)), (span.until + 1000, None)]
+        if work and now is not None and self.lease_leaderships.of(host)[-1].goes_on(now):
+            work.pop()
         for fault in self.faults.values():
             if fault.outcome == "verified" and host in fault.affected("paused"):
                 pauses.append(
-                    (fault.took_effect, CandidateState(0, "paused", fault.op, None, f"{fault.kind} ({fault.id})"))
+                    (fault.took_effect, CandidateState(0, "paused", fault.op, None, f"{fault.type} ({fault.id})"))
                 )
                 pauses += [] if fault.stop_requested is None else [(fault.stop_requested, None)]
         for state in self.transitions.get(host, []):
@@ -449,7 +449,7 @@ class Timeline:
             self.roster = Roster(Membership.of(self.run))
             self.lease_leaderships = LeaseLeaderships(self.run.lease) if self.run.lease else self.lease_leaderships
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
-            self._update_services(op, self.run.deciders)
+            self._update_services(op, self.run.coordinators)
         elif op.f in ("service-exited", "service-started") and self.run:
             name = typed(fields, ServiceEvent).service
             hosts = [host for host, entry in self.run.services.items() if entry.name == name]
@@ -478,8 +478,8 @@ class Timeline:
     def _feed_server(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
         if "version" in fields and op.f in ("started", "state") and len(self._logged_versions) < VERSIONS_MAX:
             self._logged_versions |= {_version(fields)} - {""}
-        if op.f in _CANDIDATE_OPS and host in self.candidates and (acted := self._feed_candidate(host, op, fields)):
-            return acted
+        if op.f in _CANDIDATE_OPS and host in self.candidates and (events := self._feed_candidate(host, op, fields)):
+            return events
         if op.f in ("complaint", "symptom") and host in self.candidates:
             errors = self.candidate_errors.setdefault(host, [])
             if len(errors) < NOTES_MAX:
@@ -494,7 +494,7 @@ class Timeline:
     def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
         checked = msgspec.structs.replace(op, value=typed(fields, _CANDIDATE_OPS[op.f]))
         self.lease_leaderships.add(checked, fields.get("last") is True)
-        return [Acted(host)] if op.f == "act" else []
+        return [WorkReported(host)] if op.f == "act" else []
 
     def _enter(self, transition: Transition) -> list[Event]:
         host, events = transition.host, self.leaders.feed(transition)
@@ -518,7 +518,7 @@ class Timeline:
         faults = self.faults.values() if self.services else ()
         holding = [one for one in faults if one.outcome == "verified" and one.until is None]
         why_down = dict.fromkeys(self._exited, "it exited by itself")
-        why_down |= {host: f"{fault.kind} ({fault.id})" for fault in holding for host in fault.takes_down}
+        why_down |= {host: f"{fault.type} ({fault.id})" for fault in holding for host in fault.takes_down}
         for host, states in self.services.items():
             if (host in why_down) != (states[-1].role == "down"):
                 why = why_down.get(host, "")
@@ -555,10 +555,10 @@ class Timeline:
                 self.lease_leaderships.resume(host, op.time)
         else:
             fault.changes += op.type == "ok"
-        self._note_whether_met(fault, msgspec.structs.replace(op, value=value))
+        self._note_whether_it_had_effect(fault, msgspec.structs.replace(op, value=value))
         fault.error = op.error or fault.error
         if op.type != "invoke":
-            fault.in_doubt = op.type == "info" and value.step != "arm"
+            fault.is_uncertain = op.type == "info" and value.step != "arm"
         self._update_services(op, [*fault.targets, *fault.takes_down])
         if (value.step, op.type, fault.outcome) == ("start", "ok", "verified"):
             for host in fault.takes_down:
@@ -566,13 +566,13 @@ class Timeline:
                     events += self._enter(Transition(host, op.time, fault.op, "down", f"{op.f} ({fault.id})"))
         return events
 
-    def _note_whether_met(self, fault: InjectedFault, op: Op) -> None:
+    def _note_whether_it_had_effect(self, fault: InjectedFault, op: Op) -> None:
         """Asks the checker, so that every total agrees with the verdict."""
         if (op.value.step, op.type) == ("start", "ok"):
             self._starts[fault.id] = op
         elif (op.value.step, op.type) == ("stop", "ok") and (start := self._starts.pop(fault.id, None)) and self.run:
             with contextlib.suppress(TypeError, LookupError):  # nobody has validated these effects
-                fault.met_nothing = Fault([start, op], self.run, []).met_nothing
+                fault.had_no_effect = Fault([start, op], self.run, []).had_no_effect
 
 
 def _topmost(layers: Sequence[Sequence[tuple[int, CandidateState | None]]]) -> list[CandidateState]:

@@ -14,6 +14,7 @@ Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsP
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import tomllib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -23,9 +24,10 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_o
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker import synonyms
 from onethrone.harness import Message, Text, UsageError, joined
-from onethrone.harness.common import durations, files
+from onethrone.harness.common import durations, files, provenance
 from onethrone.harness.common.embedding import notify
 
 Table = TypeVar("Table", bound=msgspec.Struct)
@@ -64,8 +66,24 @@ class Problem(NamedTuple):
         return str(self.text)
 
 
-def read(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
-    """Parse a file.  Errors call it a `noun`, and add the `remedy` if it is missing.  Raises UsageError."""
+def read(path: Path, remedy: str = "", *, noun: str = "plan", file_format: str = "") -> Document:
+    """Parses a file, and translates the names of release 0.5 in it.
+
+    Args:
+        path: The file.
+        remedy: What to do if the file is missing.
+        noun: What errors call the file.
+        file_format: Which old names apply (`onethrone._old_files.USER_FILE_KEYS`). Default: those of the `noun`.
+
+    Raises:
+        UsageError: The file cannot be read or parsed, or has both the old and the new name of a key.
+    """
+    document = _parse(path, remedy, noun)
+    upgrade(document, file_format or noun, path)
+    return document
+
+
+def _parse(path: Path, remedy: str, noun: str) -> Document:
     try:
         text = files.read(path, files.PLAN_BYTES_MAX).decode()
         long_lines = [number for number, line in enumerate(text.split("\n"), 1) if line.count(".") > DOTS_MAX]
@@ -113,6 +131,7 @@ def warn(path: Path, problems: Sequence[Problem]) -> None:
 
 def _located(path: Path | str, problems: Sequence[Problem]) -> list[Message]:
     text = _text(path) if isinstance(path, Path) else ""
+    problems = [_as_written(problem, path) for problem in problems]
     lines = {problem: line_of(text, problem.key_path) for problem in problems}
     order = sorted(lines, key=lambda problem: lines[problem] or len(text))
     return [Message(_location(path, lines[problem]), problem.text) for problem in order]
@@ -127,6 +146,58 @@ def _text(path: Path) -> str:
 
 def _location(path: Path | str, line: int | None) -> str:
     return f"{path}{f':{line}' if line else ''}: " if path else ""
+
+
+# ---- names of release 0.5 --------------------------------------------------------------------------------------------
+
+_renames_by_file: dict[str, list[_old_files.Rename]] = {}
+"""What `upgrade` changed in each file, so that later errors can name a key as the file has it."""
+_notices: set[tuple[str, str]] = set()
+
+
+def upgrade(
+    document: Document, file_format: str, source: Path | str, *, quiet: bool = False
+) -> list[_old_files.Rename]:
+    """Translates the names of release 0.5 in a document, in place. If the user wrote it, prints a notice once.
+
+    Args:
+        document: Parsed TOML or JSON.
+        file_format: A key of `onethrone._old_files.USER_FILE_KEYS`.
+        source: The path of the file, or what errors call a document that has no file.
+        quiet: Print no notice.
+
+    Returns:
+        The old names that the document had.
+
+    Raises:
+        UsageError: The document has both the old and the new name of a key.
+    """
+    _renames_by_file.pop(os.path.abspath(source), None)
+    try:
+        renames = _old_files.upgrade(document, file_format)
+    except _old_files.BothNames as error:
+        line = line_of(_text(source), error.rename.old) if isinstance(source, Path) else None
+        raise UsageError(f"{_location(source, line)}{error}") from None
+    if renames:
+        _renames_by_file[os.path.abspath(source)] = renames
+    if renames and not quiet and not provenance.in_run(Path(source)):
+        changes = ", ".join(dict.fromkeys(map(str, renames)))
+        notice = (Path(source).name, changes)  # not the whole path, because a run also reads its copies of the file
+        if notice not in _notices:
+            _notices.add(notice)
+            notify(f"{source} uses deprecated names: {changes}")
+    return renames
+
+
+def _as_written(problem: Problem, source: Path | str) -> Problem:
+    """Returns the problem with the names that its table and key have in the file."""
+    renames = _renames_by_file.get(os.path.abspath(source), [])
+    names = list(_old_files.as_written(problem.key_path, renames))
+    if tuple(names) == problem.key_path:
+        return problem
+    within = names.pop(0) if problem.within else ""
+    key = names.pop() if problem.key else ""
+    return Problem(".".join(names), key, problem.message, within)
 
 
 # ---- decoding --------------------------------------------------------------------------------------------------------

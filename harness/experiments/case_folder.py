@@ -19,7 +19,7 @@ from onethrone.harness.common import files
 from onethrone.harness.experiments import pytest_file
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.report.story import NO_STORY, Story, story_of
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.shrink_file import Case
 from onethrone.harness.results.verdict_file import recheck
@@ -39,29 +39,31 @@ def write(case: Case, plan: Plan, schedule: Schedule, search: Path) -> Case:
     (folder / FAILING).unlink(missing_ok=True)
     (folder / FAILING).symlink_to(os.path.relpath(search / case.run, folder))
     case = described(case, schedule, search / case.run)
-    _, story = _violation((search / case.run).resolve(), case.promise)
+    _, explanation = _violation((search / case.run).resolve(), case.guarantee)
     test = ""
     with warn_on_error(f"{folder}: the test cannot be written"):
-        test = str(pytest_file.write(plan, schedule, case, str(story), folder).relative_to(search))
+        test = str(pytest_file.write(plan, schedule, case, str(explanation), folder).relative_to(search))
     return replace(case, test=test)
 
 
 def described(case: Case, schedule: Schedule, run: Path) -> Case:
     """The case with the faults of its schedule, and the damage and the story of its failing run."""
-    damage, story = _violation(run.resolve(), case.promise)
-    explanation = list(filter(None, [story.why, *(line.text for line in story.lines)]))
+    impact, explanation = _violation(run.resolve(), case.guarantee)
+    sentences = list(filter(None, [explanation.why, *(line.text for line in explanation.lines)]))
     faults = [describe_fault(schedule, fault) for fault in schedule.faults]
-    kinds = [fault.kind for fault in schedule.faults]
-    return replace(case, damage=damage, explanation=explanation, faults=faults, kinds=kinds)
+    fault_types = [fault.type for fault in schedule.faults]
+    return replace(case, impact=impact, explanation=sentences, faults=faults, fault_types=fault_types)
 
 
 @lru_cache(maxsize=64)
-def _violation(run: Path, promise: str) -> tuple[str, Story]:
+def _violation(run: Path, guarantee: str) -> tuple[str, Explanation]:
     """The damage and the story of a promise's worst violation; empty if the history cannot be read."""
     try:
         verdict = recheck(run)
-        story = story_of(read(run), verdict, promise, is_shrunk=True) or NO_STORY
+        explanation = explanation_of(read(run), verdict, guarantee, is_shrunk=True) or NO_EXPLANATION
     except (HistoryError, InvalidValue):
-        return "", NO_STORY
-    texts = (damage.text for damage in verdict.damage if verdict.worst_first[damage.violation - 1].promise == promise)
-    return next(texts, ""), story
+        return "", NO_EXPLANATION
+    texts = (
+        impact.text for impact in verdict.impact if verdict.worst_first[impact.violation - 1].guarantee == guarantee
+    )
+    return next(texts, ""), explanation

@@ -52,18 +52,18 @@ MISS_MAX = 0.05
 RUNS_MAX = 60
 WIDTH = 120
 
-_TABLES = ("hosts", "attach", "ensemble", "time", "nemesis", "workload", "bounds")
+_TABLES = ("hosts", "attach", "ensemble", "time", "nemesis", "workload", "deadlines", "limits")
 _NOT_IN_PLAN = {
     "hosts": ("make", "simulated", "names", "ssh_config", "systems", "allowed", "allow_host_clock"),
     "time": ("limit_s",),
-    "nemesis": ("kinds", "schedule", "scenarios"),
+    "nemesis": ("faults", "schedule", "scenarios"),
     "workload": ("client",),
 }
 """Keys that the test itself states, that only matter for drawing faults, or that give consent."""
 
 _TEMPLATE = '''"""{title}
 
-{story}
+{explanation}
 
 Onethrone {version} wrote this test. It needs pytest and Onethrone. To run it:
 
@@ -74,7 +74,7 @@ Onethrone {version} wrote this test. It needs pytest and Onethrone. To run it:
 
 {definitions}
 SETTINGS = {settings}
-PROMISE = {promise}
+GUARANTEE = {guarantee}
 
 {arithmetic}
 RUNS = {runs}
@@ -95,16 +95,16 @@ def test_{name}_holds({fixtures}):
     while passed < RUNS:
         run = onethrone.run(schedule=SCHEDULE, **onethrone_options)
         outcome = f"{{run.summary}}\\nreport: {{run.report}}\\nagain: {{run.command}}"
-        if any(violation.promise == PROMISE for violation in run.violations):
-            pytest.fail(f"{{PROMISE}} is broken. {{outcome}}", pytrace=False)
+        if any(violation.guarantee == GUARANTEE for violation in run.violations):
+            pytest.fail(f"{{GUARANTEE}} is broken. {{outcome}}", pytrace=False)
         if run.violations:
             warnings.warn(f"another promise is broken. {{outcome}}", stacklevel=1)
-        if held(run, PROMISE):
+        if held(run, GUARANTEE):
             passed += 1
         else:
             unknown.append(outcome)
         if len(unknown) > UNKNOWN_RUNS_MAX:
-            problem = f"{{len(unknown)}} runs cannot tell whether {{PROMISE}} holds."
+            problem = f"{{len(unknown)}} runs cannot tell whether {{GUARANTEE}} holds."
             pytest.fail("\\n\\n".join([problem, *unknown]), pytrace=False)
 '''
 
@@ -143,21 +143,23 @@ def _risk(failures: int, runs: int, passes: int) -> float:
     return round(miss_probability(failures - 1, runs - 1, passes), 9)
 
 
-def write(plan: Plan, schedule: Schedule, case: Case, story: str, out: Path) -> Path:
+def write(plan: Plan, schedule: Schedule, case: Case, explanation: str, out: Path) -> Path:
     """Replace the folder of the test in a case's folder `out`, and return the test's file.  Raises OSError."""
     for folder in (out / TEST, out / PACKED_TEST):
         if folder.exists():
             shutil.rmtree(folder)
     original = originals.of(Path(plan.system), _values(plan)) if notation.is_file(plan.system) else None
     if original or _code(plan, None, _values(plan), out).files:
-        _write(plan, schedule, case, story, out / PACKED_TEST, None)
-    return _write(plan, schedule, case, story, out / TEST, original)
+        _write(plan, schedule, case, explanation, out / PACKED_TEST, None)
+    return _write(plan, schedule, case, explanation, out / TEST, original)
 
 
-def _write(plan: Plan, schedule: Schedule, case: Case, story: str, folder: Path, original: Original | None) -> Path:
+def _write(
+    plan: Plan, schedule: Schedule, case: Case, explanation: str, folder: Path, original: Original | None
+) -> Path:
     folder.mkdir()
     name = Path(plan.system).stem if notation.is_file(plan.system) else plan.system
-    file = folder / f"test_{_identifier(name)}_{_identifier(case.promise)}.py"
+    file = folder / f"test_{_identifier(name)}_{_identifier(case.guarantee)}.py"
     release, settings = _release_and_settings(plan, original)
     code = _code(plan, original, settings, folder.resolve())
     if folder.name == PACKED_TEST:
@@ -179,21 +181,21 @@ def _write(plan: Plan, schedule: Schedule, case: Case, story: str, folder: Path,
     runs = runs_needed(case.failures, case.runs)
     other_release = f"\n    pytest {file.name} --onethrone-system {_prose(Path(plan.system).name)}@VERSION"
     text = _TEMPLATE.format(
-        title=_prose(f"{name} {release} breaks {case.promise}.".replace("  ", " ")),
-        story=_prose(story),
+        title=_prose(f"{name} {release} breaks {case.guarantee}.".replace("  ", " ")),
+        explanation=_prose(explanation),
         version=version.number(),
         file=file.name,
         other_release=other_release if release else "",
         imports="\n".join(code.imports()),
         definitions="\n".join(definitions),
         settings=code.literal(settings),
-        promise=_literal(case.promise),
+        guarantee=_literal(case.guarantee),
         arithmetic=_comment(_arithmetic(case.failures, case.runs, runs)),
         runs=runs,
         unknown_max=max(2, runs // 2),
         schedule=textwrap.indent("\n".join(_schedule(schedule, plan)), "    "),
         keywords=textwrap.indent("\n".join(keywords), "    "),
-        name=_identifier(case.promise),
+        name=_identifier(case.guarantee),
         fixtures="onethrone_options" + (", monkeypatch" if code.files else ""),
         preparation=code.preparation(),
     )
@@ -329,7 +331,7 @@ def _keywords(plan: Plan, code: _Code) -> Iterator[str]:
     consent = "" if spec.provisioned else "  # they need --onethrone-yes-i-own-these-hosts"
     yield f"hosts={_literal(spec.text if spec.provisioned else ','.join(spec.names))},{consent}"
     yield f"seed={plan.seed},"
-    paths = {"ssh_config": plan.hosts.ssh_config, "promises": plan.promises, "workload": plan.workload.client}
+    paths = {"ssh_config": plan.hosts.ssh_config, "guarantees": plan.guarantees, "workload": plan.workload.client}
     yield from (f"{keyword}={code.literal(value)}," for keyword, value in paths.items() if value)
 
 

@@ -83,7 +83,7 @@ class HostSearch:
         self,
         plan: Plan,
         schedule: Schedule,
-        promises: Sequence[str],
+        guarantees: Sequence[str],
         suspects: Suspects,
         series: Series,
         effort: Effort,
@@ -92,7 +92,7 @@ class HostSearch:
         """See `shrink_on_hosts`.  Raises UsageError for a folder that holds something else."""
         self._lease = system_of(plan).profile().lease if registry.is_lease(plan.system) else None
         schedule = schedule.for_lease(self._lease.duration_s) if self._lease else schedule
-        self._plan, self._original, self._promises, self._folder = plan, schedule, promises, series.folder
+        self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
         self._codes = suspects.codes if self._lease else frozenset()
         cut = [] if suspects.before is None else [self._reduced(suspects.before)]
@@ -124,7 +124,7 @@ class HostSearch:
             self._search()
         except BudgetSpent:
             self._confirm()
-            while self._advance((), self._promises[0]):
+            while self._advance((), self._guarantees[0]):
                 self._confirm()
             return False
         self._series.stop()  # what spare labs began is not needed any more
@@ -132,28 +132,28 @@ class HostSearch:
 
     def _search(self) -> None:
         """Take the steps of the search, first those that gain most (rule 4)."""
-        worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
+        worst, quick, thorough = self._guarantees[0], self._effort.failures, self._effort.tries
         for schedules, tries in ((self._guesses if self._needs_faults else [], quick), (self._reruns, thorough)):
             for number in range(len(schedules)):
                 if not self._smallest(worst):
                     self._fails(schedules[number:], worst, tries)
-        aim = next((promise for promise in self._promises if self._smallest(promise)), "")
+        aim = next((guarantee for guarantee in self._guarantees if self._smallest(guarantee)), "")
         if not aim:
             self._confirm()
             return
-        for promise in dict.fromkeys([aim, *self._broken()]):
-            holds = [] if catalog.is_liveness(promise) else [passes.no_holds]
+        for guarantee in dict.fromkeys([aim, *self._violated()]):
+            holds = [] if catalog.is_liveness(guarantee) else [passes.no_holds]
             others = [] if self._lease else [*holds, passes.fewer_servers]
-            self._shrink(promise, [passes.fewer_faults, *others], quick, always_condensed=True)
+            self._shrink(guarantee, [passes.fewer_faults, *others], quick, always_condensed=True)
         self._shrink(aim, [passes.fewer_faults], thorough)
         if not self._lease:
             self._shrink(aim, [passes.simpler_faults, passes.plainer_params], quick)
 
     def _shrink(
-        self, promise: str, steps: Sequence[passes.Pass], tries: int, *, always_condensed: bool = False
+        self, guarantee: str, steps: Sequence[passes.Pass], tries: int, *, always_condensed: bool = False
     ) -> None:
         """Apply these passes to the promise's smallest case, and confirm the result.  Raises BudgetSpent."""
-        smallest = self._smallest(promise)
+        smallest = self._smallest(guarantee)
         assert smallest is not None
         queue: list[Case] = []
         condenses = always_condensed or condensed(smallest, self._lease) == smallest
@@ -165,7 +165,7 @@ class HostSearch:
             schedules = [each.schedule for each in queue[queue.index(case) :]]
             schedules = [condensed(each, self._lease) for each in schedules] if condenses else schedules
             # hosts have no seeds, so 0 stands for a failure
-            return (0,) if self._fails(schedules, promise, tries) else ()
+            return (0,) if self._fails(schedules, guarantee, tries) else ()
 
         search = Search(_case(smallest), fails, prefetch=prefetch)
         search.run(steps)
@@ -178,35 +178,35 @@ class HostSearch:
 
     # ---- runs --------------------------------------------------------------------------------------------------------
 
-    def _fails(self, schedules: Sequence[Schedule], promise: str, tries: int) -> bool:
+    def _fails(self, schedules: Sequence[Schedule], guarantee: str, tries: int) -> bool:
         """Run the first schedule until that is decided.  Spare labs take the others.  Raises BudgetSpent."""
 
         def wanted() -> Iterator[Schedule]:
             for schedule in schedules:
-                if self._has_failed(schedule, promise):
+                if self._has_failed(schedule, guarantee):
                     return
-                while self._is_open(schedule, promise, tries) and self._begun(schedule, promise) < tries:
+                while self._is_open(schedule, guarantee, tries) and self._begun(schedule, guarantee) < tries:
                     if not self._may_explore():
                         return
                     yield schedule
 
-        while self._is_open(schedules[0], promise, tries):
-            if not self._may_explore() or not self._advance(wanted(), promise):
+        while self._is_open(schedules[0], guarantee, tries):
+            if not self._may_explore() or not self._advance(wanted(), guarantee):
                 raise BudgetSpent
-        return self._has_failed(schedules[0], promise)
+        return self._has_failed(schedules[0], guarantee)
 
     def _confirm(self) -> None:
         """Run the smallest cases until each has a rate, or the budget is spent."""
 
         def wanted() -> Iterator[Schedule]:
-            for promise, schedule in self._unconfirmed():
-                while self._begun(schedule, promise) < CONFIRMATIONS and min(self._left()) > 0:
+            for guarantee, schedule in self._unconfirmed():
+                while self._begun(schedule, guarantee) < CONFIRMATIONS and min(self._left()) > 0:
                     yield schedule
 
         while (cases := self._unconfirmed()) and self._advance(wanted(), cases[0][0]):
             pass
 
-    def _advance(self, schedules: Iterable[Schedule], promise: str) -> bool:
+    def _advance(self, schedules: Iterable[Schedule], guarantee: str) -> bool:
         """Start these schedules as labs allow, and save the result when a run ends.  False if there is no run."""
 
         def requests() -> Iterator[Request]:
@@ -220,22 +220,22 @@ class HostSearch:
         if ended is None:
             return False
         record, self._round_s = ended.result(), ended.took_s
-        self._starved[record.schedule] += record.starved and promise not in record.broken
+        self._starved[record.schedule] += record.starved and guarantee not in record.violated
         self.save()
-        self._log(self._describe(record, promise))
+        self._log(self._describe(record, guarantee))
         return True
 
-    def _describe(self, record: RunRecord, promise: str) -> str:
-        schedule, broken = self._schedule_of(record), broken_alike(record, self._codes)
-        messages = {"broken": f"{promise} is broken", "held": f"{promise} holds", "unknown": "unknown"}
-        if promise not in broken:
-            messages["broken"] = f"{promise} is broken, but in another way"
+    def _describe(self, record: RunRecord, guarantee: str) -> str:
+        schedule, violated = self._schedule_of(record), violated_alike(record, self._codes)
+        messages = {"violated": f"{guarantee} is broken", "held": f"{guarantee} holds", "unknown": "unknown"}
+        if guarantee not in violated:
+            messages["violated"] = f"{guarantee} is broken, but in another way"
         if record.starved:
             messages["unknown"] = "its hosts were starved, so it is no try"
         servers = f" on {schedule.servers} servers" if schedule.servers != self._original.servers else ""
-        others = join_with_and([name for name in broken if name != promise])
+        others = join_with_and([name for name in violated if name != guarantee])
         label = f"run {len(self._runs)}, {plural(len(schedule.faults), 'fault')}{servers}"
-        return f"{label}: {messages[record.outcome(promise)]}" + (f"; it broke {others}" if others else "")
+        return f"{label}: {messages[record.outcome(guarantee)]}" + (f"; it broke {others}" if others else "")
 
     def _plan_for(self, schedule: Schedule) -> Plan:
         """The plan, with fewer hosts if the schedule has fewer servers than the original."""
@@ -271,9 +271,11 @@ class HostSearch:
 
         Confirming gets at most half of the budget, and none is saved for it while no case is smaller than the original.
         """
-        cases = filter(None, map(self._smallest, self._broken()))
+        cases = filter(None, map(self._smallest, self._violated()))
         has_shrunk = any(len(case.faults) < len(self._original.faults) for case in cases)
-        missing = {case.to_json(): CONFIRMATIONS - self._begun(case, promise) for promise, case in self._unconfirmed()}
+        missing = {
+            case.to_json(): CONFIRMATIONS - self._begun(case, guarantee) for guarantee, case in self._unconfirmed()
+        }
         runs = sum(missing.values()) + CONFIRMATIONS - 1 if has_shrunk else 0
         left_s, left_runs = self._left()
         needed_s = math.ceil(runs / self._at_once) * self._round_s
@@ -291,83 +293,87 @@ class HostSearch:
             self._schedules[run.schedule] = _parsed(run.schedule, self._folder)
         return self._schedules[run.schedule]
 
-    def _failing(self, promise: str) -> list[RunRecord]:
-        return [run for run in self._runs if promise in broken_alike(run, self._codes)]
+    def _failing(self, guarantee: str) -> list[RunRecord]:
+        return [run for run in self._runs if guarantee in violated_alike(run, self._codes)]
 
-    def _results(self, schedule: Schedule, promise: str) -> list[bool]:
+    def _results(self, schedule: Schedule, guarantee: str) -> list[bool]:
         """For each try of the schedule, whether it broke the promise."""
         text = schedule.to_json()
-        runs = [(promise in broken_alike(run, self._codes), run) for run in self._runs if run.schedule == text]
-        return [broke for broke, run in runs if broke or not run.starved]
+        runs = [(guarantee in violated_alike(run, self._codes), run) for run in self._runs if run.schedule == text]
+        return [violated for violated, run in runs if violated or not run.starved]
 
-    def _begun(self, schedule: Schedule, promise: str) -> int:
+    def _begun(self, schedule: Schedule, guarantee: str) -> int:
         """The number of its tries, with those in progress."""
-        return len(self._results(schedule, promise)) + sum(run.schedule == schedule for run in self._series.running)
+        return len(self._results(schedule, guarantee)) + sum(run.schedule == schedule for run in self._series.running)
 
-    def _has_failed(self, schedule: Schedule, promise: str) -> bool:
-        return sum(self._results(schedule, promise)) >= self._effort.failures
+    def _has_failed(self, schedule: Schedule, guarantee: str) -> bool:
+        return sum(self._results(schedule, guarantee)) >= self._effort.failures
 
-    def _is_open(self, schedule: Schedule, promise: str, tries: int) -> bool:
+    def _is_open(self, schedule: Schedule, guarantee: str, tries: int) -> bool:
         """Whether the schedule has not failed, and still can within its tries."""
-        results = self._results(schedule, promise)
+        results = self._results(schedule, guarantee)
         missing = self._effort.failures - sum(results)
         has_tries = 0 < missing <= tries - len(results) and self._starved[schedule.to_json()] < STARVED_MAX
         return has_tries and self._is_allowed(schedule)
 
-    def _smallest(self, promise: str, *, confirmed_first: bool = False) -> Schedule | None:
+    def _smallest(self, guarantee: str, *, confirmed_first: bool = False) -> Schedule | None:
         """The best schedule that has broken the promise often enough, of those that stem from the original.
 
         The runs that one lacks for its confirmation count as failures.  So it gets them until it has lost (rule 5).
         """
 
         def order(schedule: Schedule) -> tuple[object, ...]:
-            results = self._results(schedule, promise)
+            results = self._results(schedule, guarantee)
             is_unconfirmed = confirmed_first and len(results) < CONFIRMATIONS
             passing = results.count(False) / max(len(results), CONFIRMATIONS)
             has_idle_time = condensed(schedule, self._lease) != schedule
             return len(schedule.faults), is_unconfirmed, passing, schedule.servers, has_idle_time, size(_case(schedule))
 
-        failing = {run.schedule: self._schedule_of(run) for run in self._failing(promise)}.values()
-        related = [each for each in failing if each.seed == self._original.seed and self._has_failed(each, promise)]
+        failing = {run.schedule: self._schedule_of(run) for run in self._failing(guarantee)}.values()
+        related = [each for each in failing if each.seed == self._original.seed and self._has_failed(each, guarantee)]
         return min((each for each in related if each.servers <= self._original.servers), key=order, default=None)
 
-    def _broken(self) -> list[str]:
+    def _violated(self) -> list[str]:
         """The promises that have a smallest case, the worst first."""
-        codes = {catalog.promise_of(code): code for run in self._runs for code in reversed(run.codes)}
-        promises = dict.fromkeys(promise for run in self._runs for promise in run.broken)
-        return sorted(filter(self._smallest, promises), key=lambda name: catalog.damage_rank(name, codes.get(name, "")))
+        codes = {catalog.guarantee_of(code): code for run in self._runs for code in reversed(run.codes)}
+        guarantees = dict.fromkeys(guarantee for run in self._runs for guarantee in run.violated)
+        return sorted(
+            filter(self._smallest, guarantees), key=lambda name: catalog.impact_rank(name, codes.get(name, ""))
+        )
 
     def _unconfirmed(self) -> list[tuple[str, Schedule]]:
         """The smallest cases that lack runs and can get them, with their promises; the cheapest first."""
-        cases = [(promise, case) for promise in self._broken() if (case := self._smallest(promise))]
-        lacking = [(promise, case) for promise, case in cases if len(self._results(case, promise)) < CONFIRMATIONS]
-        possible = [(promise, case) for promise, case in lacking if self._starved[case.to_json()] < STARVED_MAX]
+        cases = [(guarantee, case) for guarantee in self._violated() if (case := self._smallest(guarantee))]
+        lacking = [
+            (guarantee, case) for guarantee, case in cases if len(self._results(case, guarantee)) < CONFIRMATIONS
+        ]
+        possible = [(guarantee, case) for guarantee, case in lacking if self._starved[case.to_json()] < STARVED_MAX]
         return sorted(possible, key=lambda each: len(each[1].faults))
 
     # ---- the result --------------------------------------------------------------------------------------------------
 
     def save(self, *, whole: bool = False, interrupted: bool = False) -> ShrunkOnHosts:
         """Save the smallest cases so far, and the result.  Raises OSError."""
-        smallest = {name: best for name in self._broken() if (best := self._smallest(name, confirmed_first=True))}
-        aims = [name for name in self._promises if name in smallest]
+        smallest = {name: best for name in self._violated() if (best := self._smallest(name, confirmed_first=True))}
+        aims = [name for name in self._guarantees if name in smallest]
         halved = [name for name in aims if 2 * len(smallest[name].faults) <= len(self._original.faults)]
-        promise = next(iter(halved or aims), self._promises[0])  # see rule 6
-        measured = [self._measure(name, schedule, name == promise) for name, schedule in smallest.items()]
+        guarantee = next(iter(halved or aims), self._guarantees[0])  # see rule 6
+        measured = [self._measure(name, schedule, name == guarantee) for name, schedule in smallest.items()]
         if measured != self._measured:
             shutil.rmtree(self._folder / CASES, ignore_errors=True)
-            self._saved = [self._write(case, smallest[case.promise]) for case in measured]
+            self._saved = [self._write(case, smallest[case.guarantee]) for case in measured]
             self._measured = measured
-        cases = {case.promise: case for case in self._saved}
-        schedule, case = smallest.get(promise, self._original), cases.get(promise, shrink_file.Case(promise))
+        cases = {case.guarantee: case for case in self._saved}
+        schedule, case = smallest.get(guarantee, self._original), cases.get(guarantee, shrink_file.Case(guarantee))
         distinct = {rerun.to_json(): rerun for rerun in self._reruns}.values()
-        reruns = [broke for rerun in distinct for broke in self._results(rerun, promise)]
+        reruns = [violated for rerun in distinct for violated in self._results(rerun, guarantee)]
         result = ShrunkOnHosts(
-            promise=promise,
+            guarantee=guarantee,
             system=self._plan.system,
             servers=schedule.servers,
             faults=len(schedule.faults),
             faults_before=len(self._original.faults),
-            kinds=[fault.kind for fault in schedule.faults],
+            fault_types=[fault.type for fault in schedule.faults],
             failing=case.run,
             reruns=len(reruns),
             reproduced=sum(reruns),
@@ -377,18 +383,18 @@ class HostSearch:
             took_s=round(time.monotonic() - self._started, 1),
             whole=whole,
             interrupted=interrupted,
-            damage=case.damage,
+            impact=case.impact,
             cases=self._saved,
         )
         shrink_file.save(result, self._folder)
         return result
 
-    def _measure(self, promise: str, schedule: Schedule, is_result: bool) -> shrink_file.Case:
-        text, results = schedule.to_json(), self._results(schedule, promise)
-        record = next(run for run in self._failing(promise) if run.schedule == text)
-        name = re.sub(r"[^\w-]", "_", promise)[:80]  # a journal may come from anybody
+    def _measure(self, guarantee: str, schedule: Schedule, is_result: bool) -> shrink_file.Case:
+        text, results = schedule.to_json(), self._results(schedule, guarantee)
+        record = next(run for run in self._failing(guarantee) if run.schedule == text)
+        name = re.sub(r"[^\w-]", "_", guarantee)[:80]  # a journal may come from anybody
         return shrink_file.Case(
-            promise,
+            guarantee,
             servers=schedule.servers,
             runs=len(results),
             failures=sum(results),
@@ -407,7 +413,7 @@ class HostSearch:
 def shrink_on_hosts(
     plan: Plan,
     schedule: Schedule,
-    promises: Sequence[str],
+    guarantees: Sequence[str],
     suspects: Suspects,
     out: Path,
     effort: Effort,
@@ -417,7 +423,7 @@ def shrink_on_hosts(
     """Find the smallest schedule that breaks a promise on the plan's hosts, and save it in `out` with all runs.
 
     Args:
-        promises: Those that the schedule broke, worst first.
+        guarantees: Those that the schedule broke, worst first.
         suspects: For the first of them.
 
     Raises:
@@ -429,7 +435,7 @@ def shrink_on_hosts(
     if not _is_for_search(out):
         raise UsageError(f"{out}: it is not empty", remedy="Choose another folder.")
     with Series(out, "search", progress, trust, effort.jobs) as series:
-        search = HostSearch(plan, schedule, promises, suspects, series, effort, progress.log)
+        search = HostSearch(plan, schedule, guarantees, suspects, series, effort, progress.log)
         try:
             search.save()
             result = search.save(whole=search.run())
@@ -443,18 +449,18 @@ def shrink_on_hosts(
         often = "again" if effort.failures == 1 else f"{effort.failures} times"
         starved = f"; the hosts were starved in {search.starved_runs} of them" if search.starved_runs else ""
         raise NotReproduced(
-            f"{plural(len(schedule.faults), 'fault')} did not break {promises[0]} {often} in "
+            f"{plural(len(schedule.faults), 'fault')} did not break {guarantees[0]} {often} in "
             f"{plural(result.runs, 'run')}{starved}",
             remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
     return result
 
 
-def broken_alike(record: RunRecord, codes: Collection[str]) -> tuple[str, ...]:
+def violated_alike(record: RunRecord, codes: Collection[str]) -> tuple[str, ...]:
     """The promises that a run broke.  One that has some of these codes counts only if it broke with one of them."""
-    constrained = set(map(catalog.promise_of, codes))
-    alike = {catalog.promise_of(code) for code in record.codes if code in codes}
-    return tuple(promise for promise in record.broken if promise in alike or promise not in constrained)
+    constrained = set(map(catalog.guarantee_of, codes))
+    alike = {catalog.guarantee_of(code) for code in record.codes if code in codes}
+    return tuple(guarantee for guarantee in record.violated if guarantee in alike or guarantee not in constrained)
 
 
 def _is_for_search(folder: Path) -> bool:

@@ -26,9 +26,9 @@ from onethrone.checker import history
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.story import story_of
+from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.shrink.passes import replaced
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault
 from onethrone.nemesis.schedule import Schedule
 
 GAP_S = 1.0
@@ -46,9 +46,9 @@ class Suspects(NamedTuple):
     """For each broken promise, the code of its worst violation."""
 
 
-def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str) -> Suspects:
+def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: str) -> Suspects:
     """The suspects for a promise that the run in this folder broke.  Raises HistoryError."""
-    worst = next((violation for violation in verdict.worst_first if violation.promise == promise), None)
+    worst = next((violation for violation in verdict.worst_first if violation.guarantee == guarantee), None)
     if worst is None:
         return Suspects()
     first, parts = verdict.violations[0], schedule.faults_by_part()
@@ -60,8 +60,14 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
     def before(violation: Violation) -> list[str]:
         return [fault for fault, time in began_ns.items() if time <= violation.time]
 
-    stories = [story_of(history.read(run), verdict, name) for name in dict.fromkeys([promise, first.promise])]
-    blamed = [frozenset(parts[part].id for part in story.faults if part in parts) for story in stories if story]
+    explanations = [
+        explanation_of(history.read(run), verdict, name) for name in dict.fromkeys([guarantee, first.guarantee])
+    ]
+    blamed = [
+        frozenset(parts[part].id for part in explanation.faults if part in parts)
+        for explanation in explanations
+        if explanation
+    ]
     named = {parts[fault["fault"]].id for fault in worst.faults if "asked" in fault and fault["fault"] in parts}
     blamed = [ids | named for ids in blamed]  # a wrong name strikes through another fault, even after its own end
     guesses = [guess for ids in blamed for guess in (ids, _with_their_bursts(schedule, ids))]
@@ -69,14 +75,14 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
     guesses = [each for guess in filter(None, guesses) for each in _with_earlier_changes(schedule, guess)]
-    codes = {violation.promise: violation.code for violation in reversed(verdict.worst_first)}
+    codes = {violation.guarantee: violation.code for violation in reversed(verdict.worst_first)}
     return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))), frozenset(codes.values()))
 
 
 def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[frozenset[str]]:
     """The guess, if it is possible by itself; then the guess with all changes up to its last fault."""
     faults = [fault for fault in schedule.faults if fault.id in ids]
-    changes = (fault for fault in schedule.faults if KINDS[fault.kind].changes_members)
+    changes = (fault for fault in schedule.faults if FAULT_TYPES[fault.type].changes_members)
     whole = ids | {change.id for change in changes if change.at_s <= faults[-1].at_s}
     return [ids, whole] if len(schedule.only(faults).faults) == len(faults) else [whole]
 
@@ -88,7 +94,7 @@ def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[st
 
 def _bursts(schedule: Schedule) -> Iterator[list[Fault]]:
     def end_s(fault: Fault) -> float:
-        is_instant = fault.for_s is None and KINDS[fault.kind].changes_members
+        is_instant = fault.for_s is None and FAULT_TYPES[fault.type].changes_members
         return fault.latest_s + GAP_S / 2 if is_instant else schedule.end_s(fault)
 
     burst: list[Fault] = []

@@ -21,9 +21,9 @@ from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privilege
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
-from onethrone.nemesis.faults import BACKENDS, KINDS
+from onethrone.nemesis.fault_types.backends import Backend
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.injector import capabilities as probe
-from onethrone.nemesis.kinds.backends import Backend
 
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
@@ -161,13 +161,17 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
     report.facts = facts
     for capability, reason in report.capabilities.items():
         backend = BACKENDS.get(capability)
-        kinds = [name for name, kind in KINDS.items() if backend in kind.backends and kind.why_not(report.capabilities)]
+        fault_types = [
+            name
+            for name, fault_type in FAULT_TYPES.items()
+            if backend in fault_type.backends and fault_type.why_not(report.capabilities)
+        ]
         if not reason:
             add("fine", f"{capability} works")
-        elif backend and kinds:
+        elif backend and fault_types:
             while report.capabilities.get(backend.builds_on):
                 backend = BACKENDS[backend.builds_on]
-            add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", _remedy(backend, reason))
+            add("lacking", f"no {capability} ({reason}): rules out {', '.join(fault_types)}", _remedy(backend, reason))
         else:
             add("fine", f"no {capability} ({reason}), which no fault needs")
     clock_problem = clock_permission.obstacle(facts)

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from onethrone.harness import Message, Option, Text
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.fault_types.backends import HOST_CLOCK
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.injector.capabilities import boot_id
-from onethrone.nemesis.kinds.backends import HOST_CLOCK
 
 NOT_ALLOWED = "nobody allowed it (allow_host_clock)"
 """The reason in a host's capabilities.  Histories record it, so it is the same for commands and for Python."""
@@ -31,9 +31,9 @@ def obstacle(facts: Mapping[str, Any]) -> str:
     return str(facts.get("own_clock", "the host did not report whether its clock is its own"))
 
 
-def remedy(of_hosts: Iterable[Mapping[str, str]], kinds: Iterable[str]) -> Text:
+def remedy(of_hosts: Iterable[Mapping[str, str]], fault_types: Iterable[str]) -> Text:
     """What to do if one of these kinds needs only the permission on a host with these capabilities; else empty."""
-    is_needed = any(HOST_CLOCK in KINDS[kind].backends for kind in kinds)
+    is_needed = any(HOST_CLOCK in FAULT_TYPES[fault_type].backends for fault_type in fault_types)
     is_withheld = any(of_host.get(HOST_CLOCK.name) == NOT_ALLOWED for of_host in of_hosts)
     return Message("To let faults set the hosts' clocks, ", HOW_TO_ALLOW, ".") if is_needed and is_withheld else ""
 

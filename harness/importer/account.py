@@ -83,9 +83,9 @@ def _file(facts: FileFacts, splitter: LogSplitter, ensemble: Ensemble) -> Import
     counts[rest] = facts.records - counts.total()
     for path in dict.fromkeys(better.log.files[0].path for part in hosts for better in ensemble.covered[part]):
         notes.append(f"where {path} covers the same time of the same server, that file was used")
-    if doubtful := sum(part.doubtful for part in hosts if len(hosts) > 1):
+    if uncertain := sum(part.uncertain for part in hosts if len(hosts) > 1):
         notes.append(
-            f"its servers are interleaved, and {plural(doubtful, 'state')} may be the wrong server's; "
+            f"its servers are interleaved, and {plural(uncertain, 'state')} may be the wrong server's; "
             "give a file for each server, or lines that begin with its name"
         )
     account = facts.file.account
@@ -140,7 +140,7 @@ def assumptions(
             yield f"The log that you called {_encodable(name)} has lines of several servers: {join_with_and(hosts)}."
 
 
-def doubts(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Iterator[str]:
+def caveats(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Iterator[str]:
     """Sentences on logs that may not be what they were taken for."""
     spans = {host: (server.since or 0, server.until or 0) for host, server in imported.servers.items()}
     for server in ensemble.logged:

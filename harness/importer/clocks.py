@@ -150,7 +150,7 @@ class _Stints:
         old_leader, stint = before or (None, None)
         if stint is not None and (leader != old_leader or len({stint.epoch, epoch} - {None}) > 1):
             stint.until, stint = event.at, None
-        if leader is None or event.is_doubtful:
+        if leader is None or event.is_uncertain:
             return leader, stint
         if stint is None:
             stint = Stint(clock, event.at, event.error_ns, NEVER, epoch, before is not None, value["phase"] is None)

@@ -80,7 +80,7 @@ RETRY_MAX_S = 180.0
 _TIMED_OUT = ("partition", "pause", "dns", "slow-store", "refuse")
 """The faults that a system notices only after a timeout."""
 _LOST = (*CLOSED_KINDS, "peer-timeout", "peer-unresolved", "peer-lost")
-_CUT_OFF = "kept running, but lost its peers"
+_ISOLATED = "kept running, but lost its peers"
 _TIMEOUTS = ("peer-timeout", "leader-timeout", "lost-quorum")
 _OTHER_REASONS = (*CLOSED_KINDS, "peer-unresolved", "bad-certificate", "failure", "fatal")
 _DISK_FAULTS = {"disk-full": "disk-full", "disk-failed": "disk-failing"}
@@ -120,12 +120,12 @@ class Absence:
     since_s: float
     until_s: float | None
     """None if the logs do not show its return."""
-    kind: str
+    type: str
     evidence: str
     """What the logs show, as the rest of a sentence that starts with the server."""
     alternatives: Sequence[str] = ()
     """Kinds of fault that would leave the same logs."""
-    is_doubtful: bool = False
+    is_uncertain: bool = False
     """Whether any other absence at about that time would explain it."""
     led: bool = False
     moved_the_lead: bool = False
@@ -160,17 +160,17 @@ def write(folder: Path, incident: Incident) -> None:
         return
     plan, remark = _plan(run)
     if plan is not None:
-        impossible = _impossible_kinds(plan)
-        if conflicts({absence.kind for absence in absences}):
+        impossible = _impossible_fault_types(plan)
+        if conflicts({absence.type for absence in absences}):
             impossible.add("wipe")  # it needs a disk that works, so no run has it beside a disk fault
         absences = _with_stand_ins(absences, impossible, incident.gaps)
     detect_s = _detect_s(plan.system if plan else run.system)
     for absence in absences:
-        if absence.kind in _TIMED_OUT and absence.moved_the_lead:
+        if absence.type in _TIMED_OUT and absence.moved_the_lead:
             absence.least_s = max(absence.least_s, detect_s + 1)
-        elif absence.kind in _TIMED_OUT:
+        elif absence.type in _TIMED_OUT:
             absence.unnoticed_s = detect_s
-        elif absence.kind == "disk-slow" and absence.led:
+        elif absence.type == "disk-slow" and absence.led:
             absence.params["delay_ms"] = max(absence.params["delay_ms"], round(1500 * detect_s))
             absence.least_s = 1.5 * detect_s
     longest = max(incident.gaps, key=lambda gap: gap.length_ns, default=None)
@@ -245,10 +245,10 @@ class _Logs:
             *islice((self._as_leader(gap) for gap in self._gaps if self._is_leaders_doing(gap)), ABSENCES_MAX),
             *(absence for host in self._own for absence in islice(self._as_peer(host), ABSENCES_MAX)),
         ]
-        for absence in sorted(candidates, key=lambda absence: (absence.is_doubtful, absence.since_s)):
+        for absence in sorted(candidates, key=lambda absence: (absence.is_uncertain, absence.since_s)):
             if not self._is_explained(absence, absences):
                 absences.append(absence)
-        absences = [absence for absence in absences if absence.kind != _NO_FAULT]
+        absences = [absence for absence in absences if absence.type != _NO_FAULT]
         for absence in absences:
             self._set_role(absence)
         for first, second in pairwise(sorted((a for a in absences if a.led), key=lambda absence: absence.since_s)):
@@ -262,11 +262,11 @@ class _Logs:
 
     def _is_explained(self, absence: Absence, others: list[Absence]) -> bool:
         """Whether it is a part of another absence, or a result: a leader without a quorum looks cut off."""
-        margin_s = NOTICE_S if absence.is_doubtful else 0
+        margin_s = NOTICE_S if absence.is_uncertain else 0
         gone = {other.host for other in others if other.since_s - NEAR_S <= absence.since_s <= other.end_s + margin_s}
-        if absence.is_doubtful:
+        if absence.is_uncertain:
             return bool(gone) or any(absence.since_s <= other.since_s <= absence.end_s for other in others)
-        return absence.host in gone or (absence.kind == "partition" and 2 * len(gone) >= len(self._own))
+        return absence.host in gone or (absence.type == "partition" and 2 * len(gone) >= len(self._own))
 
     def _set_role(self, absence: Absence) -> None:
         for gap in self._incident.gaps:
@@ -276,14 +276,14 @@ class _Logs:
             if may_have_led and -before_s <= gap.since / 1e9 - absence.since_s <= NOTICE_S:
                 absence.led = True
                 absence.moved_the_lead |= gap.new_leader not in (None, absence.host)
-        absence.led |= absence.kind in _DISK_FAULTS.values() and absence.host in self._incident.unestablished
+        absence.led |= absence.type in _DISK_FAULTS.values() and absence.host in self._incident.unestablished
         if not self._incident.labels:  # with many groups, every server leads some
             earlier = [leader for leader in self._incident.leaders if leader.since / 1e9 <= absence.since_s]
             absence.led |= bool(earlier) and earlier[-1].host == absence.host and earlier[-1].until is None
 
     def _without_final_shutdown(self, absences: list[Absence]) -> list[Absence]:
         """Leaves out a shutdown of the whole cluster after the incident.  Repeating it would show nothing."""
-        final = [absence for absence in absences if absence.kind == "stop" and absence.until_s is None]
+        final = [absence for absence in absences if absence.type == "stop" and absence.until_s is None]
         if 2 * len(final) <= sum(map(bool, self._own.values())) or len(final) < 2:
             return absences
         return [absence for absence in absences if absence.since_s < final[0].since_s - 0.001]
@@ -291,11 +291,11 @@ class _Logs:
     def _troubles(self, host: str) -> Iterator[Absence]:
         """What lines say outright.  Slow syncs are common, so one counts only if it is long, or began a gap."""
         own, gaps = self._own[host], [gap for gap in self._incident.gaps if gap.clues and gap.clues[0].host == host]
-        for symptom, kind in _DISK_FAULTS.items():
+        for symptom, fault_type in _DISK_FAULTS.items():
             for events in _periods([event for event in own if event.kind == symptom]):
                 is_long = events[-1].at_s - events[0].at_s > LENGTH_MAX_S
                 until_s = self._return_s(host, events[-1:]) or (events[-1].at_s if is_long else None)
-                yield Absence(host, events[0].at_s, until_s, kind, _logged(events[0].line))
+                yield Absence(host, events[0].at_s, until_s, fault_type, _logged(events[0].line))
         blamed_s = {gap.clues[0].time / 1e9 for gap in gaps if gap.cause == "disk-slow"}
         syncs = [e for e in own if e.kind == "slow-disk" and (e.at_s in blamed_s or (e.detail or 0) >= SYNC_MIN_S)]
         for events in _periods(syncs):
@@ -308,17 +308,19 @@ class _Logs:
             yield Absence(host, removal.at_s, None, "remove-member", "was removed as a member", params=how)
         for gap in gaps:
             clue = gap.clues[0]
-            kind = _LEASE_FAULTS.get(failure_kind(clue.line), _NO_FAULT) if gap.cause == "store-lost" else _NO_FAULT
-            others = ["refuse", "slow-store"] if kind == "partition" else []
-            kind, others = ("slow-store", ["partition"]) if gap.cause == "store-slow" else (kind, others)
+            fault_type = (
+                _LEASE_FAULTS.get(failure_kind(clue.line), _NO_FAULT) if gap.cause == "store-lost" else _NO_FAULT
+            )
+            others = ["refuse", "slow-store"] if fault_type == "partition" else []
+            fault_type, others = ("slow-store", ["partition"]) if gap.cause == "store-slow" else (fault_type, others)
             if gap.cause == "store-error":
-                kind = "refuse"  # requests fail at once, as they did in the incident
+                fault_type = "refuse"  # requests fail at once, as they did in the incident
             if gap.cause in ("store-slow", "store-error", "store-lost", "bad-certificate"):
                 since_s, victim = min(gap.since, clue.time) / 1e9, gap.old_leader or host
                 failures = [e for e in own if e.kind.startswith("store-") and e.at_s <= gap.since / 1e9]
                 retried_s = min(RETRY_MAX_S, gap.since / 1e9 - _periods(failures)[-1][0].at_s) if failures else 0
                 evidence, until_s = _logged(clue.line), gap.until / 1e9
-                yield Absence(victim, since_s, until_s, kind, evidence, others, least_s=retried_s + 1)
+                yield Absence(victim, since_s, until_s, fault_type, evidence, others, least_s=retried_s + 1)
 
     def _removal(self, host: str) -> LoggedEvent | None:
         """The line on a server's removal, unless it was only cleared away after a failure or a shutdown."""
@@ -379,9 +381,9 @@ class _Logs:
             since_s = self._first_missed_s(host, last.at_s, start.at_s)
             absence = Absence(host, since_s, start.at_s, "kill", "started again without having shut down")
         if any(event.kind == "no-data" and event.at_s <= start.at_s + NOTICE_S for event in new_life):
-            absence.kind, absence.evidence = "wipe", f"{absence.evidence}, without its data"
+            absence.type, absence.evidence = "wipe", f"{absence.evidence}, without its data"
         elif version and start.detail not in (None, version):
-            absence.evidence += f', as {start.detail} after {version}; try kind = "upgrade" with a `version`'
+            absence.evidence += f', as {start.detail} after {version}; try type = "upgrade" with a `version`'
         return absence
 
     def _first_missed_s(self, host: str, last_s: float, start_s: float) -> float:
@@ -407,7 +409,7 @@ class _Logs:
         if self._incident.is_about_primaries:
             until_s = gap.until / 1e9 if gap.is_same_leadership else None
             return Absence(
-                host, since_s, until_s, "kill", "stopped answering", ("pause", "partition"), is_doubtful=True
+                host, since_s, until_s, "kill", "stopped answering", ("pause", "partition"), is_uncertain=True
             )
         if gap.cause == "transferred":
             return Absence(host, since_s, since_s + 1, "step-down", "handed the lead over")
@@ -415,14 +417,14 @@ class _Logs:
             return _without_its_lock(gap)
         if gap.cause == "deposed" and not gap.began_earlier:
             evidence = f"deposed {host} with a higher epoch, as a follower does that was cut off"
-            return Absence("Another server", since_s - 1, since_s, "partition", evidence, ("pause",), is_doubtful=True)
+            return Absence("Another server", since_s - 1, since_s, "partition", evidence, ("pause",), is_uncertain=True)
         events = [event for event in _between(self._own[host], since_s - NEAR_S) if event.kind != "leading"]
         if not events:
             absence = self._unseen(host, since_s, gap.cause in ("disconnected", "crashed"))
-            absence.kind = _NO_FAULT if gap.cause in ("unknown", "unresolved") else absence.kind
+            absence.type = _NO_FAULT if gap.cause in ("unknown", "unresolved") else absence.type
             if gap.cause == "unreachable":
                 absence.evidence, absence.alternatives = "logged nothing, and the others lost it", ("kill", "pause")
-            if gap.is_partial and absence.kind == "partition":
+            if gap.is_partial and absence.type == "partition":
                 absence.evidence += f". Or else {gap.seen_by[0]}, which saw that, was cut off"
             return absence
         return self._by_own_log(gap, events)
@@ -438,13 +440,13 @@ class _Logs:
             return Absence(host, min(since_s, stall.at_s - stall.detail), stall.at_s, "pause", evidence)
         back_s = self._return_s(host, events)
         alone_until_s = back_s or max(event.at_s for event in events if event is events[0] or event.kind in _LOST)
-        absence = _paused_or_cut_off(host, since_s, events[0].at_s, back_s, alone_until_s)
-        absence.is_doubtful = absence.end_s - since_s < NEAR_S
-        if absence.kind == "partition" and not self._was_cut_off(gap, absence):
-            absence.kind = _NO_FAULT
+        absence = _paused_or_isolated(host, since_s, events[0].at_s, back_s, alone_until_s)
+        absence.is_uncertain = absence.end_s - since_s < NEAR_S
+        if absence.type == "partition" and not self._was_isolated(gap, absence):
+            absence.type = _NO_FAULT
         return absence
 
-    def _was_cut_off(self, gap: Gap, absence: Absence) -> bool:
+    def _was_isolated(self, gap: Gap, absence: Absence) -> bool:
         """Whether a line shows it: a timeout as the leader fell, or that the next one led without it for a while."""
         if gap.cause in ("failed", "unresolved"):
             return False
@@ -484,16 +486,16 @@ class _Logs:
             if lost.kind == "peer-unresolved" or failure_kind(lost.line) == "peer-unresolved":
                 continue
             absence = self._unseen(host, lost.at_s, lost.kind in CLOSED_KINDS)
-            absence.is_doubtful = bool(own)
+            absence.is_uncertain = bool(own)
             if own:
                 absence.until_s = absence.until_s or self._return_s(host, [lost])
                 meanwhile = _between(own, absence.since_s - NEAR_S, absence.end_s - NEAR_S)
                 alone_s = self._leaderless_since_s(host, lost.at_s)
                 if alone_s is not None or any(event.kind in _LOST for event in meanwhile):
                     absence.since_s = alone_s or absence.since_s
-                    absence.evidence, absence.alternatives = _CUT_OFF, ()
+                    absence.evidence, absence.alternatives = _ISOLATED, ()
                 else:
-                    absence.kind, absence.alternatives = "pause", ("partition",)
+                    absence.type, absence.alternatives = "pause", ("partition",)
             yield absence
             next_s = math.inf if absence.until_s is None else absence.until_s + NEAR_S
 
@@ -548,14 +550,14 @@ def _without_its_lock(gap: Gap) -> Absence:
     return absence
 
 
-def _paused_or_cut_off(
+def _paused_or_isolated(
     host: str, since_s: float, awake_s: float, back_s: float | None, alone_until_s: float
 ) -> Absence:
     """A server that is cut off notices it when the others do.  A paused one notices nothing until it is back."""
     silent_s, alone_s = awake_s - since_s, alone_until_s - awake_s
     is_unclear = abs(alone_s - silent_s) < NEAR_S
     if silent_s <= max(alone_s, NEAR_S / 2):
-        return Absence(host, since_s, back_s, "partition", _CUT_OFF, ("pause",) if is_unclear else ())
+        return Absence(host, since_s, back_s, "partition", _ISOLATED, ("pause",) if is_unclear else ())
     evidence = f"logged nothing for {durations.text(silent_s)} after the others had lost it, and then resumed"
     return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear else ())
 
@@ -563,7 +565,7 @@ def _paused_or_cut_off(
 def _leads_to(trouble: Absence, restart: Absence) -> bool:
     """Whether a restart is the result of a server's trouble, such as a full disk."""
     is_near = trouble.since_s - NEAR_S <= restart.end_s and restart.since_s <= trouble.end_s + NEAR_S
-    return trouble.host == restart.host and is_near and restart.kind != "wipe"
+    return trouble.host == restart.host and is_near and restart.type != "wipe"
 
 
 def _periods(events: list[LoggedEvent]) -> list[list[LoggedEvent]]:
@@ -601,7 +603,7 @@ def _schedule(absences: list[Absence], worst_s: float, remark: str) -> str:
         length_s = max(absence.end_s for absence in burst) - burst[0].since_s
         scale = LENGTH_MAX_S / max(length_s, LENGTH_MAX_S)
         for absence in burst:
-            fault = {"id": f"f{len(earlier) + 1}", "kind": absence.kind, **_aim(absence, earlier), **absence.params}
+            fault = {"id": f"f{len(earlier) + 1}", "type": absence.type, **_aim(absence, earlier), **absence.params}
             fault |= _timing(absence, burst, scale, first_id=f"f{len(earlier) + 1 - burst.index(absence)}")
             parts.append(f"{_comment(_explanation(absence))}[[fault]]\n{tomli_w.dumps(fault)}")
             earlier.append(absence)
@@ -624,21 +626,21 @@ def _timing(absence: Absence, burst: list[Absence], scale: float, first_id: str)
         timing = {"with": first_id, "at": _duration((absence.since_s - burst[0].since_s) * scale)}
         follows_a_leader = any(other.moved_the_lead for other in burst[: burst.index(absence)])
         timing |= {"after": "converged"} if absence.led and follows_a_leader else {}
-    length_s = 0 if absence.kind == "remove-member" else (absence.end_s - absence.since_s) * scale
+    length_s = 0 if absence.type == "remove-member" else (absence.end_s - absence.since_s) * scale
     timing["for"] = _duration(max(absence.least_s, max(1.0, length_s) + absence.unnoticed_s))
     return timing | ({"until": "converged"} if absence.moved_the_lead else {})
 
 
 def _aim(absence: Absence, earlier: list[Absence]) -> dict[str, str]:
-    if absence.kind != "dns":
+    if absence.type != "dns":
         return {"targets": _targets(absence, earlier)}
-    ids = [f"@f{n}" for n, other in enumerate(earlier, 1) if other.host == absence.host and other.kind != "dns"]
+    ids = [f"@f{n}" for n, other in enumerate(earlier, 1) if other.host == absence.host and other.type != "dns"]
     return {"targets": f"all except {ids[-1]}", "names": ids[-1]} if ids else {"targets": "all"}
 
 
 def _targets(absence: Absence, earlier: list[Absence]) -> str:
     """A role, and the same server as before where the incident had the same one."""
-    last_ids = {other.host: f"@f{number}" for number, other in enumerate(earlier, 1) if other.kind != "dns"}
+    last_ids = {other.host: f"@f{number}" for number, other in enumerate(earlier, 1) if other.type != "dns"}
     others = [other.host for other in earlier if other.end_s > absence.since_s and other.host != absence.host]
     away = [last_ids[host] for host in others if host in last_ids]
     if absence.led:
@@ -651,14 +653,14 @@ def _targets(absence: Absence, earlier: list[Absence]) -> str:
 
 def _explanation(absence: Absence) -> str:
     text = f"{absence.host}{', the leader,' if absence.led else ''} {absence.evidence}."
-    if absence.until_s is None and absence.kind != "remove-member":
+    if absence.until_s is None and absence.type != "remove-member":
         text += " The logs do not show its return."
     elif (absence.until_s or 0) - absence.since_s > LENGTH_MAX_S:
         text += f" It was away for {durations.text(absence.end_s - absence.since_s)}."
     if absence.alternatives:
         text += f" The logs cannot tell this fault from {' or '.join(absence.alternatives)}."
     if absence.stands_in_for:
-        text += f' The logs suggest kind = "{absence.stands_in_for}", which this plan cannot inject.'
+        text += f' The logs suggest type = "{absence.stands_in_for}", which this plan cannot inject.'
         text += " This is the nearest fault that it can."
     return text
 
@@ -671,13 +673,13 @@ def _duration(length_s: float) -> str:
     return f"{round(length_s, 1):g}s"
 
 
-def _impossible_kinds(plan: Plan) -> set[str]:
+def _impossible_fault_types(plan: Plan) -> set[str]:
     """Those of `_STAND_INS` that the plan's system cannot have."""
     if registry.create(plan.system, None, Ensemble({})).profile().features.many_leaders:
         return {"remove-member"}  # and NATS, given hosts, would fetch its release
     server = system_of(plan).server(host_names(plan)[0])
     abilities = {"dns": server.hostname, "remove-member": server.membership, "step-down": server.step_down}
-    return {kind for kind, is_able in abilities.items() if not is_able} | (
+    return {fault_type for fault_type, is_able in abilities.items() if not is_able} | (
         _STAND_INS.keys() & server.unsupported_faults
     )
 
@@ -686,15 +688,15 @@ def _with_stand_ins(absences: list[Absence], impossible: set[str], gaps: Sequenc
     """The absences, with the nearest possible fault in place of each impossible one (rule 5)."""
     possible = []
     for absence in absences:
-        if absence.kind not in impossible:
+        if absence.type not in impossible:
             possible.append(absence)
             continue
-        stand_in = replace(absence, kind=_STAND_INS[absence.kind], params={}, stands_in_for=absence.kind)
-        if absence.kind == "dns":
+        stand_in = replace(absence, type=_STAND_INS[absence.type], params={}, stands_in_for=absence.type)
+        if absence.type == "dns":
             overlapping = [
                 other
                 for other in absences
-                if other.kind != "dns" and other.since_s <= absence.end_s and absence.since_s <= other.end_s
+                if other.type != "dns" and other.since_s <= absence.end_s and absence.since_s <= other.end_s
             ]
             if overlapping:  # the name went away with its server, whose own fault is enough
                 overlapping[0].stands_in_for = overlapping[0].stands_in_for or "dns"

@@ -37,7 +37,7 @@ class _Claim(NamedTuple):
     time: int
     at: int
     offset_ns: int
-    is_doubtful: bool
+    is_uncertain: bool
 
 
 @dataclass
@@ -126,7 +126,7 @@ class Lineage:
             self._forgot_at = time
         leads = value["epoch"] if value["established"] and not value.get("epoch_inferred") else None
         if leads is not None and life.leads.get(group) != leads:
-            claim, claims = _Claim(server, time, event.at, life.offset_ns, event.is_doubtful), self._claims[group]
+            claim, claims = _Claim(server, time, event.at, life.offset_ns, event.is_uncertain), self._claims[group]
             earlier = claims.setdefault(leads, claim)
             if earlier.server is not server and not self._is_proof(earlier, claim, group, leads):
                 value["recounted"] = True
@@ -138,7 +138,7 @@ class Lineage:
             life.last_epochs[group], life.has_hole = epoch, False
 
     def _is_proof(self, earlier: _Claim, later: _Claim, group: str | None, epoch: int) -> bool:
-        if earlier.is_doubtful or later.is_doubtful or self._are_unrelated(earlier.server, later.server):
+        if earlier.is_uncertain or later.is_uncertain or self._are_unrelated(earlier.server, later.server):
             return False
         servers = (earlier.server, later.server)
         life = self._lives[later.server]

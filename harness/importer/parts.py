@@ -108,7 +108,7 @@ class PendingOp(msgspec.Struct, array_like=True, gc=False):
     """Where its line begins in the part's lines, in bytes."""
     f: str
     value: dict[str, Any]
-    is_doubtful: bool = False
+    is_uncertain: bool = False
     """Whether its line may be another server's, or may have lost digits."""
 
 
@@ -157,7 +157,7 @@ class LogPart:
     """The times of its first and its last line."""
     program: str = ""
     size: int = 0
-    doubtful: int = 0
+    uncertain: int = 0
     """The number of its states that rest on a line which may be another server's, or may have lost digits."""
     version: str = ""
     versions: dict[int, str] = field(default_factory=dict)
@@ -298,13 +298,13 @@ class LogPart:
     def _has_just_lost_its_leader(self) -> bool:
         return self._loss is not None and 0 <= self.last - self._loss[0].at <= SEEN_S * SECOND_NS
 
-    def _take(self, report: ServerReport | Symptom | ServerNames, at: HostTime, is_doubtful: bool) -> None:
+    def _take(self, report: ServerReport | Symptom | ServerNames, at: HostTime, is_uncertain: bool) -> None:
         if isinstance(report, StateReport) and SEEN_AT_WORK in report.extra:
-            self._take_sighting(report, at, is_doubtful)
+            self._take_sighting(report, at, is_uncertain)
         elif isinstance(report, StateReport):
-            self._take_state(report, at, is_doubtful)
+            self._take_state(report, at, is_uncertain)
         elif isinstance(report, ServerNames):
-            self._take_names(report, is_doubtful)
+            self._take_names(report, is_uncertain)
         elif isinstance(report, GroupCreated):
             self._members(report.group).update(dict.fromkeys(report.members[:NAMES_MAX]))
             self.labels[report.group] = report.label[:LABEL_MAX] or self.labels.get(report.group, "")
@@ -327,7 +327,7 @@ class LogPart:
     def _take_symptom(self, report: Symptom, at: HostTime) -> None:
         if report.kind == "contact":
             if self._promotion is not None:
-                self._take_state(replace(self._promotion, at=at), at, is_doubtful=False)
+                self._take_state(replace(self._promotion, at=at), at, is_uncertain=False)
             self._signs.contact(report.group, self.last)
             self._win = None
         elif report.kind != "led-before" or self._may_have_led(report.group):
@@ -347,9 +347,9 @@ class LogPart:
     def _may_have_led(self, group: str | None) -> bool:
         return not self._has_started and (group not in self._has_led if group else not self._has_led)
 
-    def _take_names(self, report: ServerNames, is_doubtful: bool) -> None:
+    def _take_names(self, report: ServerNames, is_uncertain: bool) -> None:
         names = tuple(filter(None, report.names))
-        if report.is_self and is_doubtful:
+        if report.is_self and is_uncertain:
             return
         if len(self.aliases) < NAMES_MAX:
             self.aliases[names] = report.is_self or self.aliases.get(names, False)
@@ -358,7 +358,7 @@ class LogPart:
         if report.cluster and (report.is_self or not self.cluster):
             self.cluster = printable(report.cluster)
 
-    def _take_sighting(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
+    def _take_sighting(self, report: StateReport, at: HostTime, is_uncertain: bool) -> None:
         """Takes a state whose leader the server has just seen at work (rule 8)."""
         if self._loss is not None and self._has_just_lost_its_leader():
             event, before = self._loss
@@ -370,9 +370,9 @@ class LogPart:
                     self._signs.report(before, self.last)
                     return
         extra = {key: value for key, value in report.extra.items() if key != SEEN_AT_WORK}
-        self._take_state(replace(report, extra=extra), at, is_doubtful)
+        self._take_state(replace(report, extra=extra), at, is_uncertain)
 
-    def _take_state(self, report: StateReport, at: HostTime, is_doubtful: bool) -> None:
+    def _take_state(self, report: StateReport, at: HostTime, is_uncertain: bool) -> None:
         for name in (
             report.leader,
             report.granted and report.granted.leader,
@@ -394,10 +394,10 @@ class LogPart:
         before, self._state, self._promotion = self._state, report, None
         self.has_taken_part |= report.role == "FOLLOWING" or (report.role == "LEADING" and report.epoch is not None)
         event = self._add(report.at, at, "state", value | self._signs.report(report, self.last))
-        event.is_doubtful, self.is_starting = is_doubtful, False
+        event.is_uncertain, self.is_starting = is_uncertain, False
         self._win = event if report.established else None
         self._loss = (event, before) if report.role == "LOOKING" else None
-        self.doubtful += is_doubtful
+        self.uncertain += is_uncertain
         self.state_times.append(event.at)
         self._bursts.clear()
 

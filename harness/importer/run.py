@@ -79,7 +79,7 @@ def import_logs(logs: Sequence[str], options: ImportOptions) -> tuple[RunFolder,
             raise
     with folder.in_progress():
         try:
-            return folder, _judge(folder)
+            return folder, _check_history(folder)
         except OSError as error:
             raise _not_written(folder, error) from None
 
@@ -89,7 +89,7 @@ def _not_written(folder: RunFolder, error: OSError) -> HarnessError:
     return HarnessError(f"{folder.path}: the import cannot be written: {error.strerror}", remedy=remedy)
 
 
-def _judge(folder: RunFolder) -> Verdict:
+def _check_history(folder: RunFolder) -> Verdict:
     with working("checking the history") as work:
         verdict = check(folder.history, work.advance)
     verdict_file.write(verdict, folder.verdict)
@@ -121,7 +121,7 @@ def write_history(
         window = _checked(_window(options, calendar, span), span, calendar)
         imported = _imported(ensemble, clocks, parts, window)
         imported.zone, imported.files = calendar.zone_name, account.files(splitter, ensemble, sources.skipped)
-        imported.assumptions = list(account.doubts(imported, ensemble, calendar))
+        imported.assumptions = list(account.caveats(imported, ensemble, calendar))
         imported.assumptions += account.assumptions(imported.files, ensemble, calendar, span[0])
         history.write_logs(folder, ensemble, parts, window)
         history.write(folder, _run_value(options.name, ensemble, imported), ensemble, parts, window)
@@ -184,8 +184,8 @@ def _imported(ensemble: Ensemble, clocks: Clocks, parts: Sequence[PlacedPart], w
 
 def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, Any]:
     log_format = ensemble.logged[0].parts[0].log_format
-    of_epochs = [name for name, promise in catalog.promises().items() if "epochs" in promise.needs]
-    unjudged = [] if log_format.has_epochs else of_epochs
+    of_epochs = [name for name, guarantee in catalog.guarantees().items() if "epochs" in guarantee.needs]
+    unchecked = [] if log_format.has_epochs else of_epochs
     return {
         "schema": SCHEMA,
         "name": name,
@@ -200,8 +200,8 @@ def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, A
         "reports_from": "that the log has the whole election",
         "vocabulary": msgspec.structs.asdict(log_format.words),
         **({} if log_format.standing_leader else {"standing_leader": False}),
-        "unjudged": unjudged,
-        "why": dict.fromkeys(unjudged, f"the log of {log_format.title} has no {log_format.words.epoch}s"),
+        "unjudged": unchecked,
+        "why": dict.fromkeys(unchecked, f"the log of {log_format.title} has no {log_format.words.epoch}s"),
         "faults_known": False,
         "imported": imported,
     }

@@ -48,7 +48,7 @@ class SignsOfLife:
         self._last_ns: int | None = None
         self._contacts: dict[str | None, int] = {}
         self._last: dict[str | None, StateReport] = {}
-        self._doubts: dict[str, int] = {}
+        self._uncertainties: dict[str, int] = {}
         self._timeout: str | None = None
         """On whom it has timed out by the present line; empty for nobody."""
 
@@ -57,7 +57,7 @@ class SignsOfLife:
         silences, length_ns = self._silences, 0 if self._last_ns is None else at_ns - self._last_ns
         self._last_ns, self._timeout = at_ns, None
         if length_ns >= SILENCE_MIN_NS:
-            self._doubts |= {"after_silence": True} if length_ns > QUIET_NS else {}
+            self._uncertainties |= {"after_silence": True} if length_ns > QUIET_NS else {}
             while silences and min(silences[-1][1], SILENCE_MAX_NS) <= length_ns:
                 silences.pop()
             silences.append((at_ns, length_ns))
@@ -80,7 +80,7 @@ class SignsOfLife:
         if (group := state.group if state else None) in self._contacts:
             times["contact_ago_ns"] = self._contacts.pop(group)
         if state and self._was_led(self._last.get(group), state):
-            self._doubts["after_missing_lines"] = True
+            self._uncertainties["after_missing_lines"] = True
         if state is None:
             self._last.clear()
             self._contacts.clear()
@@ -88,8 +88,8 @@ class SignsOfLife:
             self._last[group] = state
         if len(self._last) < 2:  # else another group's report may follow the same silence
             self._silences.clear()
-        doubts, self._doubts = self._doubts, {}
-        return {name: max(0, at_ns - time) for name, time in times.items()} | doubts
+        uncertainties, self._uncertainties = self._uncertainties, {}
+        return {name: max(0, at_ns - time) for name, time in times.items()} | uncertainties
 
     def _was_led(self, last: StateReport | None, state: StateReport) -> bool:
         """Rule 4.  A follower that names no leader had one, unless it times out on nobody.  No leader times out."""

@@ -47,12 +47,12 @@ def common_among(values: Collection[str], run: Path, names: Iterable[str], code:
         code: The text of its inputs, after their secrets were replaced.  A short word in it, such as `data`, is common.
     """
     common = {value for value in values if len(value.strip()) < masking.CHARS_MIN}
-    if doubtful := {value for value in values if _MAY_BE_COMMON.fullmatch(value)} - common:
+    if maybe_common := {value for value in values if _MAY_BE_COMMON.fullmatch(value)} - common:
         text = " ".join([*map(unquote, names), sources.text_of(run / "schedule.json")])
-        words = {*detection.WELL_KNOWN, *registry.names(), *_words_of_history(run, doubtful)}
+        words = {*detection.WELL_KNOWN, *registry.names(), *_words_of_history(run, maybe_common)}
         words |= {*re.findall(r"[^\W_]+", text), *re.findall(r"[\w-]+", text)}
         words |= set(re.findall(rf"(?<![A-Za-z0-9])[a-z]{{1,{masking.WORD_CHARS_MAX}}}(?![A-Za-z0-9])", code))
-        common |= {value for value in doubtful if value in words or secrets.is_plain_word(value)}
+        common |= {value for value in maybe_common if value in words or secrets.is_plain_word(value)}
     return common
 
 

@@ -37,12 +37,14 @@ from onethrone.harness.systems.lease.file import store_file
 from onethrone.harness.systems.toml_system import placeholders, programs, sources
 
 PLAN = "plan.toml"
-_PATTERN_TABLES = ("patterns", "imports", "events", "claims", "refusals")
+_PATTERN_TABLES = ("patterns", "imports", "events", "guarantees", "refusals")
 """The tables of a system file that describe logs, where `token=` is followed by a regular expression."""
 _SECRETS_PER_ITEM_MAX = 1000
 """Each one slows down the search through the logs.  A private key has up to 50 lines."""
-_TEST_OPTION = re.compile(r"^(SETTINGS = |    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
-"""The lines of a generated test (`experiments.pytest_file`) that may have a secret or a path."""
+_TEST_OPTION = re.compile(r"^(SETTINGS = |    guarantees=|    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
+"""The lines of a generated test (`experiments.pytest_file`) that may have a secret or a path.
+
+Release 0.5 wrote `promises` for `guarantees`."""
 
 
 @dataclass
@@ -446,9 +448,9 @@ def _change_settings(one: _Input, change: Callable[[dict[str, Any]], dict[str, A
 def _change_references(one: _Input, change: Callable[[str], str]) -> None:
     """Change the references to custom promises and to a custom workload."""
     if one.kind == "test":
-        _change_test(one, ("promises", "workload"), lambda value: left_out.map_texts(value, change))
+        _change_test(one, ("guarantees", "promises", "workload"), lambda value: left_out.map_texts(value, change))
     elif one.kind == "plan":
-        for table, key in ((one.data, "promises"), (one.data.get("workload"), "client")):
+        for table, key in ((one.data, "guarantees"), (one.data.get("workload"), "client")):
             if isinstance(table, dict) and key in table:
                 table[key] = left_out.map_texts(table[key], change)
 

@@ -26,9 +26,9 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
-from onethrone.nemesis.faults import KINDS, conflicts, kind_hint
-from onethrone.nemesis.kinds.backends import HOST_CLOCK
-from onethrone.nemesis.kinds.members import MemberKind
+from onethrone.nemesis.fault_types.backends import HOST_CLOCK
+from onethrone.nemesis.fault_types.members import MembershipFaultType
+from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
 from onethrone.nemesis.scenarios import SCENARIOS
 
 Server = TypeVar("Server", str, int)
@@ -69,17 +69,17 @@ def problems(plan: Plan) -> list[Problem]:
     ensemble = plan.ensemble
     result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
     result += [
-        Problem("nemesis", "kinds", f"there is no {kind!r}{kind_hint(kind)}")
-        for kind in plan.nemesis.kinds
-        if kind not in KINDS
+        Problem("nemesis", "faults", f"there is no {fault_type!r}{fault_type_hint(fault_type)}")
+        for fault_type in plan.nemesis.faults
+        if fault_type not in FAULT_TYPES
     ]
-    result += [Problem("nemesis", "kinds", message) for message in _incompatible_kinds(plan)]
+    result += [Problem("nemesis", "faults", message) for message in _incompatible_fault_types(plan)]
     result += [
         Problem("nemesis", "scenarios", f"there is no {name!r}; there are: {', '.join(SCENARIOS)}")
         for name in plan.nemesis.scenarios or ()
         if name not in SCENARIOS
     ]
-    result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
+    result += [Problem("", "guarantees", message) for message in custom.name_problems(plan.guarantees or ())]
     result += [*conformance.limit_problems(plan.known_limits), *_limit_problems(plan)]
     try:
         members, names = host_names(plan), all_hosts(plan)
@@ -113,10 +113,10 @@ def problems(plan: Plan) -> list[Problem]:
 
 def _limit_problems(plan: Plan) -> Iterator[Problem]:
     """A limit that nothing judges must not look as if it had held."""
-    for name in (name for name in LIMITS if getattr(plan.bounds, name) is not None):
+    for name in (name for name in LIMITS if getattr(plan.limits, name) is not None):
         with contextlib.suppress(UsageError):  # reported as a problem of the system
             if not ((profile := system_of(plan).profile()).replication or profile.provisional):
-                yield Problem("bounds", name, "is a limit for a primary with Sentinels or a store; leave it out")
+                yield Problem("limits", name, "is a limit for a primary with Sentinels or a store; leave it out")
 
 
 def fewest_members(plan: Plan) -> int:
@@ -135,16 +135,20 @@ def _encoding_problems(plan: Plan) -> Iterator[Problem]:
         yield Problem("", "", f"{error.object!r} is not text in UTF-8")
 
 
-def _incompatible_kinds(plan: Plan) -> Iterator[Text]:
+def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
     """Kinds that cannot be drawn from on hosts.
 
     A given schedule may have none of them.  A simulated run can do them all.
     """
     if not plan.nemesis.schedule and not plan.hosts.simulated:
-        yield from conflicts(plan.nemesis.kinds)
-        for kind in plan.nemesis.kinds:
-            if kind in KINDS and HOST_CLOCK in KINDS[kind].backends and not plan.hosts.allow_host_clock:
-                yield Message(f"{kind}: nobody allowed it: ", clock_permission.HOW_TO_ALLOW)
+        yield from conflicts(plan.nemesis.faults)
+        for fault_type in plan.nemesis.faults:
+            if (
+                fault_type in FAULT_TYPES
+                and HOST_CLOCK in FAULT_TYPES[fault_type].backends
+                and not plan.hosts.allow_host_clock
+            ):
+                yield Message(f"{fault_type}: nobody allowed it: ", clock_permission.HOW_TO_ALLOW)
 
 
 def _compose_problems(plan: Plan) -> Iterator[Problem]:
@@ -258,7 +262,12 @@ def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -
     for host, reasons in impossible.items():
         by_role.setdefault(host in candidates, {}).update(reasons)
     roles = list(by_role.values())
-    return {kind: why for role in roles for kind, why in role.items() if all(kind in other for other in roles)}
+    return {
+        fault_type: why
+        for role in roles
+        for fault_type, why in role.items()
+        if all(fault_type in other for other in roles)
+    }
 
 
 def _server_problems(system: System, plan: Plan) -> list[Problem]:
@@ -266,7 +275,11 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
     conformance.check_servers(system, all_hosts(plan))
     services.check({host: system.server(host) for host in host_names(plan)}, system.profile().services)
     refused = in_every_role(system, {host: system.server(host).unsupported_faults for host in host_names(plan)})
-    return [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
+    return [
+        Problem("nemesis", "faults", f"{fault_type}: {refused[fault_type]}")
+        for fault_type in plan.nemesis.faults
+        if fault_type in refused
+    ]
 
 
 def has_changing_members(plan: Plan, system: System) -> bool:
@@ -277,7 +290,7 @@ def has_changing_members(plan: Plan, system: System) -> bool:
 def why_fixed_members(plan: Plan, system: System) -> str:
     """Why no server can join or leave in a run of this plan; empty if they can."""
     if plan.attach.enabled:
-        return MemberKind.not_attached
+        return MembershipFaultType.not_attached
     if plan.hosts.simulated:
         return "the members never change in a simulated run"
     return next(filter(None, (why_no_membership(system, host) for host in host_names(plan))), "")

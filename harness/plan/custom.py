@@ -1,6 +1,6 @@
 """Finds custom promises and workloads (docs/custom-checks.md).  A plan names each by a *reference*:
 
-    no-lost-puts                       an entry point in the group `onethrone.promises` or `onethrone.workloads`
+    no-lost-puts                       an entry point in the group `onethrone.guarantees` or `onethrone.workloads`
     mypackage.checks:no_lost_puts      in a module that is installed, or in the working directory
     /home/me/checks.py:no_lost_puts    in a file
 
@@ -30,6 +30,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal
 
+from onethrone import _old_api, _old_files, _old_names
 from onethrone.checker import catalog, custom
 from onethrone.checker.results import Result
 from onethrone.checker.schema import CLIENT_TIMEOUT_S
@@ -44,7 +45,7 @@ from onethrone.harness.workloads.custom import Client, CustomOperations, CustomW
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.workers import WorkloadOptions
 
-Kind = Literal["promise", "workload"]
+Kind = Literal["guarantee", "workload"]
 
 _objects: weakref.WeakValueDictionary[str, Any] = weakref.WeakValueDictionary()
 _numbers = itertools.count(1)
@@ -53,7 +54,15 @@ _import_lock = threading.RLock()
 
 def installed(kind: Kind) -> dict[str, str]:
     """`MODULE:NAME` of each entry point, by its name."""
-    return {entry.name: entry.value for entry in importlib.metadata.entry_points(group=f"onethrone.{kind}s")}
+    group = f"onethrone.{kind}s"
+    old_group = _old_files.old_name(group, _old_names.ENTRY_POINT_GROUPS)
+    targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=group)}
+    if old_group != group:
+        for entry in importlib.metadata.entry_points(group=old_group):
+            if entry.name not in targets:
+                _old_api.warn(f"the entry point group {old_group}, which has {entry.name},", group)
+                targets[entry.name] = entry.value
+    return targets
 
 
 def name_of(reference: str) -> str:
@@ -66,11 +75,11 @@ def name_of(reference: str) -> str:
     return re.sub(r"[\W_]+", "-", name).strip("-")[:100] or "own"
 
 
-def promise_references(promises: Iterable[custom.PromiseFunction | str]) -> tuple[str, ...]:
+def guarantee_references(guarantees: Iterable[custom.GuaranteeFunction | str]) -> tuple[str, ...]:
     """The references of promises that you gave as objects or as text.  Raises UsageError if one cannot be loaded."""
-    if isinstance(promises, str) or not isinstance(promises, Iterable):
-        promises = [promises]
-    references = tuple(_reference(promise, "promise") for promise in promises if promise != "none")
+    if isinstance(guarantees, str) or not isinstance(guarantees, Iterable):
+        guarantees = [guarantees]
+    references = tuple(_reference(guarantee, "guarantee") for guarantee in guarantees if guarantee != "none")
     references = tuple(dict.fromkeys(references))
     for problem in name_problems(references):
         raise UsageError(problem)
@@ -100,7 +109,7 @@ def workload_of(
 
 def files_of(plan: Plan) -> list[Path]:
     """The files in which the plan's promises and its workload are defined, unless they are installed."""
-    modules = (reference.rpartition(":")[0] for reference in (*(plan.promises or ()), plan.workload.custom_client))
+    modules = (reference.rpartition(":")[0] for reference in (*(plan.guarantees or ()), plan.workload.custom_client))
     return [Path(module) for module in modules if module.endswith(".py")]
 
 
@@ -110,11 +119,11 @@ def name_problems(references: Iterable[str]) -> list[str]:
     return [
         f"{'two promises are' if names.count(name) > 1 else 'one of our promises is'} called {name}; rename yours"
         for name in dict.fromkeys(names)
-        if names.count(name) > 1 or name in (*catalog.promises(), *catalog.RENAMED)
+        if names.count(name) > 1 or name in (*catalog.guarantees(), *catalog.RENAMED)
     ]
 
 
-def for_search(plan: Plan, promise: str) -> Plan:
+def for_search(plan: Plan, guarantee: str) -> Plan:
     """The plan for many runs that ask whether one promise breaks.  It lacks the other promises that cannot be loaded.
 
     Raises:
@@ -123,54 +132,54 @@ def for_search(plan: Plan, promise: str) -> Plan:
     if plan.workload.custom_client:
         load(plan.workload.custom_client, "workload")
     usable = []
-    for reference in plan.promises or ():
+    for reference in plan.guarantees or ():
         try:
-            load(reference, "promise")
+            load(reference, "guarantee")
             usable.append(reference)
         except UsageError:
-            if name_of(reference) == promise:
+            if name_of(reference) == guarantee:
                 raise
-    return plan.replace(promises=tuple(usable) or None)
+    return plan.replace(guarantees=tuple(usable) or None)
 
 
-def load_promises(references: Iterable[str]) -> dict[str, custom.PromiseFunction | Result]:
+def load_guarantees(references: Iterable[str]) -> dict[str, custom.GuaranteeFunction | Result]:
     """The promises by name, for `checker.verdict.check`.  One that cannot be loaded is unknown."""
-    promises: dict[str, custom.PromiseFunction | Result] = {}
+    guarantees: dict[str, custom.GuaranteeFunction | Result] = {}
     for reference in references:
         name = name_of(reference)
         try:
-            promises[name] = load(reference, "promise")
+            guarantees[name] = load(reference, "guarantee")
         except UsageError as error:
-            promises[name] = custom.not_checked(name, error.message)
-    return promises
+            guarantees[name] = custom.not_checked(name, error.message)
+    return guarantees
 
 
-def promises_of_run(
-    path: Path, given: Iterable[custom.PromiseFunction | str] = (), *, trusted: bool = False
-) -> dict[str, custom.PromiseFunction | Result]:
+def guarantees_of_run(
+    path: Path, given: Iterable[custom.GuaranteeFunction | str] = (), *, trusted: bool = False
+) -> dict[str, custom.GuaranteeFunction | Result]:
     """The promises for checking a history again: those that it names, and the given ones.  Raises UsageError.
 
     A given promise replaces the history's of the same name.  Without trust, a foreign run's are not loaded.
     """
-    promises = load_promises(promise_references(given))
-    for name, reference in run_op.custom_promises(path).items():
-        if name in promises:
+    guarantees = load_guarantees(guarantee_references(given))
+    for name, reference in run_op.custom_guarantees(path).items():
+        if name in guarantees:
             continue
-        if trusted or ":" not in reference or reference in _sealed_promises(path if path.is_dir() else path.parent):
-            (promises[name],) = load_promises([reference]).values()
+        if trusted or ":" not in reference or reference in _sealed_guarantees(path if path.is_dir() else path.parent):
+            (guarantees[name],) = load_guarantees([reference]).values()
         else:
             why = f"you did not make this run here, so {reference!r} was not loaded; if you trust it, add --trust"
-            promises[name] = custom.not_checked(name, why)
-    return promises
+            guarantees[name] = custom.not_checked(name, why)
+    return guarantees
 
 
-def _sealed_promises(folder: Path) -> list[Any]:
+def _sealed_guarantees(folder: Path) -> list[Any]:
     file = folder / "plan.toml"
     try:
         document = trust.admit(file, toml_document.read(file, Plan), of_run=True, quiet=True)
     except UsageError:
         return []
-    return promises if isinstance(promises := document.get("promises"), list) else []
+    return guarantees if isinstance(guarantees := document.get("guarantees"), list) else []
 
 
 def load(reference: str, kind: Kind) -> Any:
@@ -202,7 +211,7 @@ def load(reference: str, kind: Kind) -> Any:
 
 def _checked(code: Any, kind: Kind) -> Any:
     name = getattr(code, "__name__", None) or repr(code)
-    if kind == "promise" and (inspect.isclass(code) or not callable(code)):
+    if kind == "guarantee" and (inspect.isclass(code) or not callable(code)):
         raise UsageError(f"{name} is not a promise, which is a function that takes the ops and yields violations")
     if kind == "workload":
         if not (inspect.isclass(code) and issubclass(code, Client)):

@@ -42,7 +42,7 @@ def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str:
     hint, least, most, _ = hints[key]
     if not _fits(value, hint):
         return f"{key}: needs {_describe(hint)}, not {value!r:.100}"
-    if (isinstance(value, str) and not value.strip()) or (key in ("hosts", "kinds") and not value):
+    if (isinstance(value, str) and not value.strip()) or (key in ("hosts", "faults") and not value):
         return f"{key}: it is empty; leave it out, or give None"
     if least is not None and not least <= value <= most:
         return f"{key}: from {least:.10g} to {most:.10g}, not {value!r:.100}"

@@ -19,11 +19,11 @@ from onethrone.checker.facts.sizes import TRIPS
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.systems.interface import Profile
+from onethrone.nemesis.fault_types.delay import Delay
 from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
-from onethrone.nemesis.kinds.delay import Delay
 from onethrone.nemesis.targets import ClusterView
 
-KIND = Delay.name
+FAULT_TYPE = Delay.name
 FAULT_ID = "_latency_of_the_run"
 SHARE_MAX = 0.25
 """The greatest latency, with its jitter, as a share of the time of failure detection: a round trip takes half of it."""
@@ -33,7 +33,9 @@ def as_fault(plan: NemesisPlan, hosts: Sequence[str]) -> ResolvedFault | None:
     """What the hosts have to do; None if the plan has no latency."""
     if not plan.latency_s:
         return None
-    return resolve(Fault(FAULT_ID, KIND, 0.0, shape="shatter", params=_params(plan)), ClusterView(tuple(hosts)), 0)
+    return resolve(
+        Fault(FAULT_ID, FAULT_TYPE, 0.0, shape="shatter", params=_params(plan)), ClusterView(tuple(hosts)), 0
+    )
 
 
 def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
@@ -52,20 +54,22 @@ def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
         )
 
 
-def with_latency(run: dict[str, Any], plan: NemesisPlan, own_bounds: Collection[str]) -> dict[str, Any]:
-    """The value of the op `run`, with the latency and the bounds that it leaves.  `own_bounds` stay as they are."""
+def with_latency(run: dict[str, Any], plan: NemesisPlan, own_deadlines: Collection[str]) -> dict[str, Any]:
+    """The value of the op `run`, with the latency and the bounds that it leaves.  `own_deadlines` stay as they are."""
     if not plan.latency_s:
         return run
     added_s = TRIPS * _longest_s(plan)
 
-    def grown(bounds: dict[str, Any], *names: str) -> dict[str, Any]:
-        return bounds | {name: round(bounds[name] + added_s, 9) for name in names if name not in own_bounds}
+    def grown(deadlines: dict[str, Any], *names: str) -> dict[str, Any]:
+        return deadlines | {name: round(deadlines[name] + added_s, 9) for name in names if name not in own_deadlines}
 
     run = run | {"latency": _params(plan), "bounds": grown(run["bounds"], "convergence_s", "stepping_down_s", "boot_s")}
     if "lease" in run and not run["lease"].get("takeover_stated"):
         run["lease"] = grown(run["lease"], "takeover_s")
     formulas = {"convergence": "convergence_s", "stepping-down": "stepping_down_s"}
-    stated = [name for name, bound in formulas.items() if bound not in own_bounds and name not in run["unjudged"]]
+    stated = [
+        name for name, deadline in formulas.items() if deadline not in own_deadlines and name not in run["unjudged"]
+    ]
     run["why"] = run["why"] | {name: f"{run['why'][name]}, plus {added_s:g} s for the latency" for name in stated}
     return grown(run, "client_timeout_s") if "client_timeout_s" in run else run
 

@@ -96,7 +96,7 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What goes wrong."""
 
-    kinds: tuple[str, ...] = ()
+    faults: tuple[str, ...] = ()
     """The kinds of fault to draw.  Default: the usual ones."""
     heal_after_s: UpToADay = 30.0
     """How long a host keeps its faults without contact with the controller."""
@@ -149,13 +149,18 @@ LostWrites = Annotated[int, Meta(ge=0, le=10**9)]
 LimitSeconds = Annotated[float, Meta(ge=0, le=DAY_S)]
 
 
-class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Bounds in seconds that replace those that the system claims; 0 is the system's.  And limits for a primary."""
+class DeadlinesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Deadlines in seconds that replace the system's own. 0 keeps the system's deadline."""
 
     convergence_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
     """How long a healthy majority may be without a leader."""
     stepping_down_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
     """How long a leader may go on without a quorum."""
+
+
+class LimitsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The most that failovers of a primary may cost before the run fails."""
+
     lost_writes: LostWrites | None = None
     """How many acknowledged writes a primary may lose."""
     lost_writes_s: LimitSeconds | None = None
@@ -294,13 +299,13 @@ class RunOptions(TypedDict, total=False):
             data=ANY_TEXT,
         ),
     ]
-    kinds: Annotated[
+    faults: Annotated[
         str | Sequence[str],
         Flag(
             "Inject only these kinds of fault; this also filters a --schedule. Default: the usual kinds that the hosts "
             "and the system support. Others, such as disk-full and freeze, must be named.",
             "A,B",
-            key="nemesis.kinds",
+            key="nemesis.faults",
             data=ANY_TEXT,
         ),
     ]
@@ -315,26 +320,26 @@ class RunOptions(TypedDict, total=False):
     ]
     max_lost_writes: Annotated[
         LostWrites,
-        Flag("Fail if a primary loses more than N acknowledged writes. Default: count them.", key="bounds.lost_writes"),
+        Flag("Fail if a primary loses more than N acknowledged writes. Default: count them.", key="limits.lost_writes"),
     ]
     max_loss_window_s: Annotated[
         LimitSeconds,
         Flag(
             "Fail if a primary loses the writes of a longer time. Default: measure it.",
             "5s",
-            key="bounds.lost_writes_s",
+            key="limits.lost_writes_s",
         ),
     ]
     max_two_primaries_s: Annotated[
         LimitSeconds,
-        Flag("Fail if two primaries take writes for longer. Default: measure it.", "5s", key="bounds.two_primaries_s"),
+        Flag("Fail if two primaries take writes for longer. Default: measure it.", "5s", key="limits.two_primaries_s"),
     ]
-    promises: Annotated[
+    guarantees: Annotated[
         Sequence[str | Callable[..., Any]],
         Flag(
             "Also judge this custom promise: FILE.py:NAME, MODULE:NAME, or an installed one.",
             "FILE.py:NAME",
-            key="promises",
+            key="guarantees",
             data=_INSTALLED_NAME,
         ),
     ]
@@ -419,8 +424,8 @@ class RunOptions(TypedDict, total=False):
 class Options(RunOptions, total=False):
     """The keywords of `run`, `Cluster` and the pytest marker.  Each means what its flag of `onethrone run` means.
 
-    Some also take Python's own values: `settings` a dict, `hosts` and `kinds` a list, `schedule` a list of faults or a
-    whole schedule as a dict, `promises` functions, and `workload` a subclass of `Client`, or None for no clients.
+    Some also take Python's own values: `settings` a dict, `hosts` and `faults` a list, `schedule` a list of faults or a
+    whole schedule as a dict, `guarantees` functions, and `workload` a subclass of `Client`, or None for no clients.
     Without `hosts`, you get a lab of the size that is needed.
     """
 

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.watch import PAST_BOUND
+from onethrone.checker.watch import PAST_DEADLINE
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import durations
 from onethrone.harness.plan.options import WEEK_S
@@ -94,17 +94,21 @@ def warnings(plan: Plan, system: System) -> list[str]:
 
 def _times(plan: Plan, system: System) -> _Times:
     # The user's own bound replaces the system's.  A longer one is a choice, and not the result of a timeout.
-    own_s = {"convergence": plan.bounds.convergence_s, "stepping-down": plan.bounds.stepping_down_s}
-    bounds_s = [min(bound_s, own_s.get(name) or bound_s) for name, bound_s in _bounds_s(system.profile()).items()]
-    return _Times(time_limit_s(plan.with_key("time.limit_s", 0.0), system), PAST_BOUND * max(bounds_s, default=0.0))
+    own_s = {"convergence": plan.deadlines.convergence_s, "stepping-down": plan.deadlines.stepping_down_s}
+    deadlines_s = [
+        min(deadline_s, own_s.get(name) or deadline_s) for name, deadline_s in _deadlines_s(system.profile()).items()
+    ]
+    return _Times(
+        time_limit_s(plan.with_key("time.limit_s", 0.0), system), PAST_DEADLINE * max(deadlines_s, default=0.0)
+    )
 
 
-def _bounds_s(profile: Profile) -> dict[str, float]:
+def _deadlines_s(profile: Profile) -> dict[str, float]:
     """The bounds that a run waits for, by promise.  It waits for convergence even if that is not claimed."""
     return {
-        claim.promise: claim.bound_s
-        for claim in profile.claims
-        if claim.kind == "within" or claim.promise == "convergence"
+        spec.guarantee: spec.deadline_s
+        for spec in profile.guarantees
+        if spec.kind == "within" or spec.guarantee == "convergence"
     }
 
 
@@ -142,9 +146,9 @@ def _long_times(profile: Profile) -> list[str]:
     """The long times in a profile, each with its value, named by its key in a system file (rule 3)."""
     timeout_s = profile.timing.detect_s
     times_s = {"[lease] duration_s" if profile.lease else "detect_s": timeout_s}
-    for promise, bound_s in _bounds_s(profile).items():
-        if bound_s > DERIVED_TIMEOUTS * timeout_s:
-            of_store = profile.lease and promise == "convergence"
-            times_s[f"the store's bound of {promise}" if of_store else f"[claims] {promise}"] = bound_s
+    for guarantee, deadline_s in _deadlines_s(profile).items():
+        if deadline_s > DERIVED_TIMEOUTS * timeout_s:
+            of_store = profile.lease and guarantee == "convergence"
+            times_s[f"the store's bound of {guarantee}" if of_store else f"[guarantees] {guarantee}"] = deadline_s
     least_s = min(LONG_S, max(times_s.values()))
     return [f"{key} is {durations.text(time_s)}" for key, time_s in times_s.items() if time_s >= least_s]

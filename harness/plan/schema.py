@@ -39,11 +39,19 @@ from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
-from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
+from onethrone.harness.plan.options import (
+    DeadlinesPlan,
+    EnsemblePlan,
+    LimitsPlan,
+    NemesisPlan,
+    Seed,
+    TimePlan,
+    WorkloadPlan,
+)
 from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.harness.systems.services import host_of
-from onethrone.nemesis import storm
+from onethrone.nemesis import generator
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.targets import ClusterView
@@ -64,7 +72,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The system under test."""
     system_settings: SystemSettings | None = None
     """The system's own settings; None where all of them are its defaults."""
-    promises: tuple[str, ...] | None = None
+    guarantees: tuple[str, ...] | None = None
     """Custom promises, as FILE.py:NAME (`harness.plan.custom`)."""
     known_limits: tuple[KnownLimit, ...] | None = None
     """Gray faults under which an outage leaves the run valid."""
@@ -76,13 +84,14 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     time: TimePlan = TimePlan()
     nemesis: NemesisPlan = NemesisPlan()
     workload: WorkloadPlan = WorkloadPlan()
-    bounds: BoundsPlan = BoundsPlan()
+    deadlines: DeadlinesPlan = DeadlinesPlan()
+    limits: LimitsPlan = LimitsPlan()
 
     def replace(self, **changes: Any) -> Plan:
         return msgspec.structs.replace(self, **changes)
 
     def with_key(self, key: str, value: object) -> Plan:
-        """The plan with another value for a key such as "seed" or "nemesis.kinds"."""
+        """The plan with another value for a key such as "seed" or "nemesis.faults"."""
         table, _, name = key.rpartition(".")
         changes = {table: msgspec.structs.replace(getattr(self, table), **{name: value})} if table else {name: value}
         return self.replace(**changes)
@@ -176,12 +185,15 @@ def service_hosts(plan: Plan, system: System) -> dict[str, str]:
 def roles_of(plan: Plan, system: System) -> ClusterView:
     """The hosts of a run with their roles, before anybody leads.  Spares are among its `servers`."""
     profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
-    names, hosts = profile.replication.deciders if profile.replication else (), {one: one for one in servers} | services
+    names, hosts = (
+        profile.replication.coordinators if profile.replication else (),
+        {one: one for one in servers} | services,
+    )
     return ClusterView(
         servers,
         candidates=tuple(profile.candidates),
         services=tuple(services.values()),
-        deciders=tuple(host for name, host in hosts.items() if name in names),
+        coordinators=tuple(host for name, host in hosts.items() if name in names),
     )
 
 
@@ -208,7 +220,7 @@ def time_limit_s(plan: Plan, system: System) -> float:
         return plan.time.limit_s
     profile = system.profile()
     if profile.replication:  # its bound allows for rare retries, and can be far longer than any usual failover
-        return storm.primary_s(profile.timing.detect_s)
+        return generator.primary_s(profile.timing.detect_s)
     if plan.time.speedup == 1 or profile.lease:  # whose default counts in leases
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

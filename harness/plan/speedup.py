@@ -94,10 +94,10 @@ def client_timeout_s(plan: Plan) -> float:
 
 def with_allowance(run: dict[str, Any], plan: Plan) -> dict[str, Any]:
     """The value of the op `run`, with the allowance of rule 1.  A bound that the plan states stays as it is."""
-    if plan.time.speedup == 1 or plan.bounds.convergence_s:
+    if plan.time.speedup == 1 or plan.deadlines.convergence_s:
         return run
-    bound_s = run["bounds"]["convergence_s"]
-    claims = system_of(plan.with_key(KEY, 1.0)).profile().claims
-    own_s = next(claim.bound_s for claim in claims if claim.promise == "convergence")
-    added_s = round(max(0.0, min(ALLOWANCE_S * (1 - 1 / plan.time.speedup), own_s - bound_s)), 3)
-    return run | {"bounds": run["bounds"] | {"convergence_s": round(bound_s + added_s, 9)}}
+    deadline_s = run["bounds"]["convergence_s"]
+    guarantees = system_of(plan.with_key(KEY, 1.0)).profile().guarantees
+    own_s = next(spec.deadline_s for spec in guarantees if spec.guarantee == "convergence")
+    added_s = round(max(0.0, min(ALLOWANCE_S * (1 - 1 / plan.time.speedup), own_s - deadline_s)), 3)
+    return run | {"bounds": run["bounds"] | {"convergence_s": round(deadline_s + added_s, 9)}}

@@ -88,7 +88,7 @@ def _without(settings: Any, replaced: set[str]) -> Any:
 
 def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str]) -> dict[str, Any]:
     """The options of a test in this folder, with the supplies in place of their markers.  Raises UsageError."""
-    marked = {key: value for key, value in options.items() if key in ("system", "settings", "promises", "workload")}
+    marked = {key: value for key, value in options.items() if key in ("system", "settings", "guarantees", "workload")}
     systems = [Path(name) for name in notation.files_in(str(options.get("system") or ""))]
     if not left_out.items_in(marked, systems):
         return options

@@ -32,7 +32,7 @@ _DROPPED_KEYS = ("triggers", "prefer")
 
 def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
     """Parse the plan of a `kind`; `remedy` says what to do if there is no such file.  Raises UsageError."""
-    document = toml.read(path, remedy)
+    document = toml.read(path, remedy, file_format="campaign plan" if TARGETS in kind.__struct_fields__ else "plan")
     if "start" in document and "patterns" in document:
         raise UsageError(
             f"{path}: this is a system file, not a plan", remedy=Message("Give it as ", Option("system"), f" {path}")
@@ -84,8 +84,8 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
 
 
 def _make_references_absolute(table: Document, folder: Path) -> None:
-    if isinstance(promises := table.get("promises"), list):
-        table["promises"] = [absolute_reference(text, folder) if type(text) is str else text for text in promises]
+    if isinstance(guarantees := table.get("guarantees"), list):
+        table["guarantees"] = [absolute_reference(text, folder) if type(text) is str else text for text in guarantees]
     if isinstance(workload := table.get("workload"), dict) and isinstance(workload.get("client"), str):
         workload["client"] = absolute_reference(workload["client"], folder)
 

@@ -25,6 +25,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from onethrone import _old_files, _old_names
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.common.embedding import notify
@@ -62,13 +63,13 @@ _DATA = {
     "hosts.names": _HOST,
     "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
-    "twin_of": ANY_TEXT,
+    "fast_variant_of": ANY_TEXT,
     "workload.writes": ANY_TEXT,
     "images": ANY_TEXT,  # only a digest is taken from it, for an image that the system names
     **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
     **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "nemesis.never", "simulator.search"), ANY_TEXT),
-    **dict.fromkeys(("known_limits.kind", "known_limits.role", "known_limits.shape", "nemesis.scenarios"), ANY_TEXT),
+    **dict.fromkeys(("known_limits.type", "known_limits.role", "known_limits.shape", "nemesis.scenarios"), ANY_TEXT),
     **{option.flag.key: option.flag.data for option in OPTIONS.values() if option.flag.data},
 }
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
@@ -84,7 +85,7 @@ _EFFECTS = {
     "attach.*": "faults hit this program on each host",
     "notify.url": "results are sent here, with the values of any environment variables in it",
     "install": "this command runs on this machine",
-    **dict.fromkeys(("promises", "workload.client"), "Python imports and runs this on this machine"),
+    **dict.fromkeys(("guarantees", "workload.client"), "Python imports and runs this on this machine"),
     "link": "files are written and removed through this link",
     "system.*": "the system gets this setting, and may run what it names",
 }
@@ -366,7 +367,7 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
 # ---- the seal --------------------------------------------------------------------------------------------------------
 
 
-def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
+def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with_old_keys: bool = False) -> str:
     """Empty for a plan that has nothing to seal.  Files count by their content if they travel with the plan."""
     unsafe, consent = [*unsafe_values(document), *also], _consent(document)
     if not unsafe and not consent:
@@ -376,13 +377,19 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
     for description in (folder / notation.file_in(item.value) for item in unsafe if item.is_description):
         named += [description, *_copies(description)]
     contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
+    if with_old_keys:
+        unsafe = [item._replace(key=_old_files.old_name(item.key, _old_names.PLAN_KEYS)) for item in unsafe]
     sealed = ["plan", str(folder / path.name), sorted(unsafe), consent, sorted(contents)]
     return provenance.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
 
 
 def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> bool:
     text = _content(path)
-    return _SEAL.encode() in text and bool(seal := _seal(path, document, also)) and f"{_SEAL}{seal}".encode() in text
+    if _SEAL.encode() not in text:
+        return False
+    # Release 0.5 sealed the same values under the names that their keys had then.
+    seals = (_seal(path, document, also, with_old_keys=with_old_keys) for with_old_keys in (False, True))
+    return any(seal and f"{_SEAL}{seal}".encode() in text for seal in seals)
 
 
 def _copies(description: Path) -> list[Path]:
@@ -418,7 +425,7 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     except UsageError as error:
         return [error.message]
     compose = schema.compose_file_of(description)
-    harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
+    harmless = ("patterns", "guarantees", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
     named = (sources.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
     return [

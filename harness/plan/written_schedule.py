@@ -1,7 +1,7 @@
 """A schedule as people write it: a TOML or JSON file, or data in Python.  Only the faults are required.
 
     [[fault]]
-    kind = "pause"
+    type = "pause"
     targets = "leader"
     for = "5s"
 
@@ -19,7 +19,7 @@ The keys are those of a saved schedule (`nemesis.schedule`), with these shortcut
 
 All mistakes are reported at once.
 
->>> kill = {"kind": "kill", "targets": "leader", "until": "converged"}
+>>> kill = {"type": "kill", "targets": "leader", "until": "converged"}
 >>> schedule = complete([kill, kill], servers=3, seed=0)
 >>> [(fault.id, fault.at_s, fault.for_s, fault.after) for fault in schedule.faults], schedule.majority_at_s
 ([('f1', 1.0, 1.0, ''), ('f2', 3.0, 1.0, 'converged')], 5.0)
@@ -35,14 +35,15 @@ from typing import Any
 
 import msgspec
 
+from onethrone import _old_api, _old_files
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.common import durations, files, toml
 from onethrone.harness.common.toml import Document, Problem
 from onethrone.harness.plan.options import ScheduleData
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
-from onethrone.nemesis.kinds.members import spares_needed
+from onethrone.nemesis.fault_types.members import spares_needed
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 FILE_NAME = "written-schedule.json"
@@ -94,7 +95,9 @@ def load(path: Path, hosts: Collection[str] = (), seed: int = 0, services: Servi
     try:
         text = schedules.read(path)
         if path.suffix == ".json" or text.lstrip().startswith(b"{"):
-            return _build(schedules.decode(text, str(path)), str(path), hosts, len(hosts), seed, services)
+            document = schedules.decode(text, str(path))
+            toml.upgrade(document, "schedule", str(path))
+            return _build(document, str(path), hosts, len(hosts), seed, services)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     return _build(toml.read(path, noun="schedule"), path, hosts, len(hosts), seed, services)
@@ -111,6 +114,8 @@ def complete(data: ScheduleData, servers: int, seed: int, services: Services = N
         raise UsageError(str(error)) from None
     except (TypeError, ValueError):
         raise UsageError("it can hold only dicts, lists, strings and numbers", where="schedule") from None
+    for rename in toml.upgrade(document, "schedule", "schedule", quiet=True):
+        _old_api.warn(_old_files.dotted(rename.old), _old_files.dotted(rename.new))
     return _build(document, "schedule", (), servers, seed, services)
 
 
@@ -215,9 +220,9 @@ class _FaultReader:
         if not isinstance(record, dict):
             problems.append(Problem(table, "", f"needs a table of keys, not {toml.describe_value(record)}"))
             record = {}
-        elif "kind" not in record:
-            problems.append(Problem(table, "kind", f"it is missing; there are: {', '.join(KINDS)}"))
-        fields: Document = {"id": f"f{position}", "kind": ""} | _fields(record, table, problems)
+        elif "type" not in record:
+            problems.append(Problem(table, "type", f"it is missing; there are: {', '.join(FAULT_TYPES)}"))
+        fields: Document = {"id": f"f{position}", "type": ""} | _fields(record, table, problems)
         problems += (Problem(table, key, message) for key, message in self._set_times(fields))
         fault = _with_usual_targets(Fault(**fields))
         self._places[fault.id] = table, record
@@ -249,7 +254,7 @@ class _FaultReader:
             choices = [*self._earlier, CONVERGED] if key == "after" else list(self._earlier)
             if other is None:
                 yield key, f"there is no fault {name!r} above this one{toml.did_you_mean(name, choices[-100:])}"
-            elif key == "after" and other.for_s is None and KINDS[other.kind].changes_members:
+            elif key == "after" and other.for_s is None and FAULT_TYPES[other.type].changes_members:
                 fields |= {"at_s": round(_end_s(other) + fields.get("at_s", STEP_S), 9), "after": CONVERGED}
             elif key == "after" and other.for_s is None:
                 yield key, f'{other.id} is permanent; give it a length with `for`, or write with = "{other.id}"'
@@ -263,8 +268,8 @@ class _FaultReader:
 
 def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
     """The keys of a fault that can be read, as fields of `Fault`, and `with`."""
-    kind = KINDS.get(str(record.get("kind")))
-    names = kind.params if kind else {name for other in KINDS.values() for name in other.params}
+    fault_type = FAULT_TYPES.get(str(record.get("type")))
+    names = fault_type.params if fault_type else {name for other in FAULT_TYPES.values() for name in other.params}
     hints = {**dict.fromkeys(_SHORT_KEYS, Any), **toml.hints_of(Fault), "with": str, **dict.fromkeys(names, Any)}
     long_keys = {_SHORT_KEYS.get(key, key): key for key in record}
     problems += (
@@ -297,11 +302,11 @@ def _in_its_unit(name: str, value: Any) -> Any:
 
 
 def _with_usual_targets(fault: Fault) -> Fault:
-    kind = KINDS.get(fault.kind)
-    if kind is None:
+    fault_type = FAULT_TYPES.get(fault.type)
+    if fault_type is None:
         return fault
-    shape = fault.shape or ("isolate" if kind.shaped else "")
-    return msgspec.structs.replace(fault, shape=shape, targets=fault.targets or kind.usual_targets)
+    shape = fault.shape or ("isolate" if fault_type.shaped else "")
+    return msgspec.structs.replace(fault, shape=shape, targets=fault.targets or fault_type.usual_targets)
 
 
 def _explain(fault: Fault, error: faults.FaultError) -> str:

@@ -14,11 +14,11 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.custom import CustomPromises
+from onethrone.checker.custom import CustomGuarantees
 from onethrone.checker.facts.loading import load
 from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
 from onethrone.checker.plural import plural
-from onethrone.checker.verdict import Verdict, check, judge
+from onethrone.checker.verdict import Verdict, check, check_table
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
@@ -66,7 +66,7 @@ class Replay:
         rows: list[Row] = [
             ("Servers", map(_describe_server, self.servers) if verbose else ()),
             ("Damage", self.damaged),
-            ("Verdict", self._judged_again(verbose)),
+            ("Verdict", self._describe_second_check(verbose)),
             ("Not tested", unreplayed),
             ("Notes", [*self.notes, *(note for server in self.servers for note in server.notes)]),
         ]
@@ -74,11 +74,11 @@ class Replay:
         shown = sorted(self.differences, key=lambda difference: difference.time_s or 0.0)[: None if verbose else 1]
         return "\n\n".join([*("\n".join(difference.lines()) for difference in shown), ending])
 
-    def _judged_again(self, verbose: bool) -> list[str]:
+    def _describe_second_check(self, verbose: bool) -> list[str]:
         if self.verdict is None:
             return []
         violations = f", with {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
-        word = {True: "valid", False: "invalid", "unknown": "unknown"}[self.verdict.valid]
+        word = {True: "passed", False: "failed", "unknown": "inconclusive"}[self.verdict.valid]
         same = "NOT that of the recorded transitions" if self.verdict_same is False else "the same"
         return [f"{same}: {word}{violations}", self.verdict.summary if verbose else ""]
 
@@ -132,7 +132,7 @@ def _describe_server(server: ServerReplay) -> str:
 
 
 def replay_run(
-    run: Path, only: str | None = None, bug: str | None = None, promises: CustomPromises | None = None
+    run: Path, only: str | None = None, bug: str | None = None, guarantees: CustomGuarantees | None = None
 ) -> Replay:
     """Replay all journals of a run, or only those of one host, optionally with another bug. Raises UsageError."""
     hosts = journals(run, only)
@@ -159,7 +159,7 @@ def replay_run(
             f"another version of the server ran: {', '.join(sorted(others))}; this is {agent.code_version()}"
         )
     if history is not None and replay.same and only is None and bug is None and not replay.missing:
-        _judge_again(replay, history, promises)
+        _check_again(replay, history, guarantees)
     return replay
 
 
@@ -248,14 +248,14 @@ def _events(path: Path) -> list[Any] | None:
     return states
 
 
-def _judge_again(replay: Replay, history: History, promises: CustomPromises | None) -> None:
+def _check_again(replay: Replay, history: History, guarantees: CustomGuarantees | None) -> None:
     try:
-        read_history = check(history.path, promises=promises)
+        read_history = check(history.path, guarantees=guarantees)
     except HistoryError as error:
         raise UsageError(str(error), remedy="Put the run's history back, or remove the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
     ops = (msgspec.structs.replace(op, value=repeated.get(op.index, op.value)) for op in history)
-    replay.verdict = judge(load(ops), history.path, history, promises)
+    replay.verdict = check_table(load(ops), history.path, history, guarantees)
     replay.verdict_same = replay.verdict.to_dict()["results"] == read_history.to_dict()["results"]
 
 

@@ -30,11 +30,11 @@ from onethrone.harness.report import list_picture
 from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.clients import ClientRequests
-from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.elections.election_view import ElectionView, election_view
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.elections.lease_view import lease_view
-from onethrone.harness.report.faults import describe_latency, fault_row, kind_descriptions
+from onethrone.harness.report.explanation import tell
+from onethrone.harness.report.faults import describe_latency, fault_row, fault_type_descriptions
 from onethrone.harness.report.formatting import (
     as_dict,
     compact,
@@ -46,12 +46,12 @@ from onethrone.harness.report.formatting import (
 )
 from onethrone.harness.report.incident import comparison, incident_page
 from onethrone.harness.report.incident.incident_view import IncidentView, incident_view
+from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.members import member_table
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.next_steps import is_shrunk, known_finding, next_steps
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
-from onethrone.harness.report.story import tell
 from onethrone.harness.report.timeline.connectivity import connectivity, table_of
 from onethrone.harness.report.timeline.drawing import group_data, observed, run_data
 from onethrone.harness.report.timeline.history_lines import CUT_SHORT, HistoryLines
@@ -60,9 +60,9 @@ from onethrone.harness.report.timeline.messages import Messages, read_messages, 
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     ViolationRow,
-    by_damage,
+    by_impact,
+    guarantee_row,
     headline,
-    promise_row,
     span_of,
 )
 from onethrone.harness.results import folder as folders
@@ -121,8 +121,8 @@ class _Run:
     def _host(self, host: str) -> dict[str, str]:
         server = as_dict(as_dict(self.header.get("ensemble")).get(host))
         is_service, run = host in self.timeline.services, self.timeline.run
-        if is_service and run and host in run.deciders:
-            server = server | {"role": "decider"}
+        if is_service and run and host in run.coordinators:
+            server = server | {"role": "coordinator"}
         return {
             "name": visible(format_value(server.get("name")) if is_service else host),
             "sid": format_value(server.get("sid")),
@@ -186,27 +186,27 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
     lease = lease_view(run.record, table, violations, verdict.limits)
     who_led = incident or lease or election_view(timeline, table, run.logs, violations)
-    opening = rows[0].story if rows else who_led.story
+    opening = rows[0].explanation if rows else who_led.explanation
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
         "rerun": rerun_command(folders.resolve(history)),
-        "doubts": doubts_of(verdict),
+        "reason_groups": group_reasons(verdict),
         "opening": opening,
         "on_timeline": on_timeline,
         "finding": known_finding(verdict, timeline),
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
         "words": timeline.words,
-        "story_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
+        "explanation_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
         "verdict": headline(verdict),
-        "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
+        "impact": [impact._replace(text=visible(impact.text)) for impact in verdict.impact],
         "unharmed": verdict.unharmed,
         "untestable": visible(Untestable(verdict.untestable.faults).sentence),
-        "violated": by_damage(rows, verdict),
+        "violated": by_impact(rows, verdict),
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),
         "proofs": [_proof_row(op, timeline.words) for op in run.proofs.values()],
-        "promises": [promise_row(result, facts["explanations"], timeline.words) for result in verdict.results],
+        "guarantees": [guarantee_row(result, facts["explanations"], timeline.words) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
         "faults": _fault_table(timeline),
@@ -232,9 +232,9 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
     return view | {
         "lease": lease,
         "election": timeline.election,
-        "run": facts | {"quorum": "", "bounds": []},  # they are the store's, which is not under test
+        "run": facts | {"quorum": "", "deadlines": []},  # they are the store's, which is not under test
         "data": view["data"] | lease.data,
-        "story_log": run.logs.during(opening.servers, opening.focus),
+        "explanation_log": run.logs.during(opening.servers, opening.focus),
     }
 
 
@@ -244,8 +244,8 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
 def _facts(run: _Run) -> dict[str, Any]:
     header = run.header
     programs = header.get("programs")
-    bounds = {name: bound for name, bound in as_dict(header.get("bounds")).items() if bound is not None}
-    explanations = as_dict(header.get("why")) or ({} if "convergence_s" in bounds else FORMULA_0_1)
+    deadlines = {name: deadline for name, deadline in as_dict(header.get("bounds")).items() if deadline is not None}
+    explanations = as_dict(header.get("why")) or ({} if "convergence_s" in deadlines else FORMULA_0_1)
     return {
         "name": format_value(header.get("name")) or "a run",
         "system": format_value(header.get("system")),
@@ -256,8 +256,8 @@ def _facts(run: _Run) -> dict[str, Any]:
         "settings": [format_field(*setting) for setting in as_dict(header.get("settings")).items()],
         "programs": [_program(as_dict(program)) for program in programs] if isinstance(programs, list) else [],
         "latency": describe_latency(run.timeline),
-        "bounds": [format_field(*bound) for bound in bounds.items()],
-        "explanations": {promise: format_value(text) for promise, text in explanations.items()},
+        "deadlines": [format_field(*deadline) for deadline in deadlines.items()],
+        "explanations": {guarantee: format_value(text) for guarantee, text in explanations.items()},
         "end": run.timeline.now,
         "observed": observed(run.timeline),
         "ops": run.ops,
@@ -276,22 +276,22 @@ def _program(fields: dict[str, Any]) -> tuple[str, str]:
 def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messages) -> list[ViolationRow]:
     rows = []
     for number, violation in enumerate(violations, 1):
-        story, lost = tell(run.record, violation), None
+        explanation, lost = tell(run.record, violation), None
         if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
-            lost = undelivered(messages.exchange, span_of(violation), story.servers)
-        for line in story.lines if number == 1 else ():
+            lost = undelivered(messages.exchange, span_of(violation), explanation.servers)
+        for line in explanation.lines if number == 1 else ():
             if line.op is not None and (source := run.logs.line_of(line.op)):
                 run.logs.cite(source)
         ops = [(index, index in run.proofs) for index in violation.ops]
         picture = list_picture.draw(violation, run.record.proof(violation))
-        rows.append(ViolationRow(number, violation, visible(violation.message), story, ops, lost, picture))
+        rows.append(ViolationRow(number, violation, visible(violation.message), explanation, ops, lost, picture))
     return rows
 
 
 def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
     """The command that steps through the inputs of a server, up to its violation."""
     for row in rows:
-        for server in row.story.servers:
+        for server in row.explanation.servers:
             if folder is not None and (folder / server / "journal.jsonl").exists():
                 until = f"{row.violation.time / 1e9 + 0.001:.3f}s"
                 run = str(folders.resolve(folder))
@@ -330,15 +330,15 @@ def _summary(op: Op, words: Vocabulary) -> str:
 
 def _fault_table(timeline: Timeline) -> dict[str, Any]:
     rows = [fault_row(fault) for fault in timeline.faults.values()]
-    verified = [one.kind for one in timeline.faults.values() if one.counts]
+    verified = [one.type for one in timeline.faults.values() if one.counts]
     return {
         "rows": most_important(rows, lambda row: row["outcome"] != "verified", ROWS_MAX),
         "all": len(rows),
-        "descriptions": kind_descriptions(timeline),
-        "kinds": len(set(verified)),
+        "descriptions": fault_type_descriptions(timeline),
+        "fault_types": len(set(verified)),
         "verified": len(verified),
         "loads": sum(fault.is_load and fault.happened for fault in timeline.faults.values()),
-        "idle": sum(fault.met_nothing for fault in timeline.faults.values()),
+        "idle": sum(fault.had_no_effect for fault in timeline.faults.values()),
         "failed": sum(row["outcome"] == "failed" for row in rows),
     }
 

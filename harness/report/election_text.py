@@ -46,19 +46,19 @@ def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
     return f"the {words.leader}" + ("" if leadership.epoch is None else f" of {words.epoch} {leadership.epoch}")
 
 
-def describe_loss(loss: Loss, words: Vocabulary, in_story: bool = False) -> str:
+def describe_loss(loss: Loss, words: Vocabulary, in_explanation: bool = False) -> str:
     """Such as `n1 was cut off from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
-    tense, leadership = _PRESENT if in_story else _PAST, loss.leadership
+    tense, leadership = _PRESENT if in_explanation else _PAST, loss.leadership
     fields = tense | {
-        "old": f"{leadership.host}, {describe_leadership(leadership, words)}," if in_story else leadership.host,
+        "old": f"{leadership.host}, {describe_leadership(leadership, words)}," if in_explanation else leadership.host,
         "hit": f"{tense['had']} just been" if loss.inferred else tense["was"],
         "lost": f"{tense['had']} just lost" if loss.inferred else tense["lost"],
-        "gave": "gives" if in_story and len(loss.servers) == 1 else tense["gave"],
+        "gave": "gives" if in_explanation and len(loss.servers) == 1 else tense["gave"],
         "probably": "probably " if loss.inferred else "",
         "servers": join_names(list(loss.servers)),
         "epoch": words.epoch + ("" if loss.epoch is None else f" {loss.epoch}"),
     }
-    circumstances = _circumstances(loss) if loss.starved or not in_story else ""
+    circumstances = _circumstances(loss) if loss.starved or not in_explanation else ""
     if (
         loss.change
         and loss.cause not in ("removed", "disrupted")
@@ -89,9 +89,9 @@ def _names(faults: Sequence[InjectedFault]) -> str:
     return ", ".join([*map(_name, faults[:FAULTS_MAX]), *(["..."] if len(faults) > FAULTS_MAX else [])])
 
 
-def describe_activity(activity: Activity, words: Vocabulary, in_story: bool = False) -> str:
+def describe_activity(activity: Activity, words: Vocabulary, in_explanation: bool = False) -> str:
     """What follows a server's name: `campaigned up to term 9 for 8.70 s, with no answers from n2 (partition f1)`."""
-    leader, (was, ed) = activity.leader or f"a {words.leader}", ("is", "s") if in_story else ("was", "ed")
+    leader, (was, ed) = activity.leader or f"a {words.leader}", ("is", "s") if in_explanation else ("was", "ed")
     action = {
         "down": f"{was} down",
         "paused": f"{was} paused",
@@ -104,7 +104,7 @@ def describe_activity(activity: Activity, words: Vocabulary, in_story: bool = Fa
         "leading": f"act{ed} as the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
     }[activity.doing]
     text = f"{action} for {duration(activity.duration_ns)}{_waiting_for(activity, words)}"
-    if activity.faults and not in_story:
+    if activity.faults and not in_explanation:
         stopped_by_them = activity.unreachable or activity.doing in ("down", "paused")
         text += f" ({_names(activity.faults)})" if stopped_by_them else f", during {_names(activity.faults)}"
     return visible(text)

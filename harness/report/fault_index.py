@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.facts.fact import SLOWING
 from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 
 Links = frozenset[tuple[str, str]]
 """Pairs of hosts, each in both orders."""
@@ -30,18 +30,18 @@ class Impact(NamedTuple):
     """The hosts whose clocks, disks or CPUs it hit."""
     asked: frozenset[str]
     """The hosts whose servers it asked to step down."""
-    cut: Links
+    cut_links: Links
     """Cut in at least one direction."""
     degraded: Links
 
     def keeps_from(self, host: str, peer: str) -> bool:
         """Whether it keeps `peer` from answering `host`."""
-        return peer in self.down or peer in self.paused or (host, peer) in self.cut
+        return peer in self.down or peer in self.paused or (host, peer) in self.cut_links
 
     def touches(self, host: str) -> bool:
         """Whether it has any effect on the server, or on one of its links."""
         on_host = host in self.down or host in self.paused or host in self.impaired
-        return on_host or any(host in link for links in (self.cut, self.degraded) for link in links)
+        return on_host or any(host in link for links in (self.cut_links, self.degraded) for link in links)
 
 
 class FaultIndex:
@@ -80,4 +80,4 @@ def is_graceful(fault: InjectedFault) -> bool:
 
 
 def _request(fault: InjectedFault) -> dict[str, Any]:
-    return getattr(KINDS.get(fault.kind), "request", {})
+    return getattr(FAULT_TYPES.get(fault.type), "request", {})

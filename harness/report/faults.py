@@ -8,10 +8,10 @@ from typing import Any
 from onethrone.checker.plural import plural
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
-from onethrone.nemesis.faults import KINDS, describe_changes, describe_measurements, is_refusal, kind_noun
+from onethrone.nemesis.fault_types.delay import Delay
+from onethrone.nemesis.fault_types.interface import STYLES, on_port
+from onethrone.nemesis.faults import FAULT_TYPES, describe_changes, describe_measurements, fault_type_noun, is_refusal
 from onethrone.nemesis.formatting import describe_trigger, join_names
-from onethrone.nemesis.kinds.delay import Delay
-from onethrone.nemesis.kinds.interface import STYLES, on_port
 
 LINKS_NAMED_MAX = 5
 """Maximum number of hosts whose links a description lists.  Above that, it counts the links."""
@@ -20,16 +20,16 @@ EVIDENCE_MAX = 400
 
 
 def style(fault: InjectedFault) -> str:
-    """How the fault is drawn: "cut", "down", "paused", "clock", "poor" or "other"."""
-    if fault.kind in KINDS:
-        return KINDS[fault.kind].style
+    """How the fault is drawn: "partition", "down", "paused", "clock", "poor" or "other"."""
+    if fault.type in FAULT_TYPES:
+        return FAULT_TYPES[fault.type].style
     return next((STYLES[name] for effect in fault.effects for name in effect if name in STYLES), "other")
 
 
 def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
     """Who is cut off, and from whom, if the fault cuts all links between two sides and no others."""
     links = {(host, peer) for host, peers in fault.links.items() for peer in peers}
-    if style(fault) != "cut" or not links:
+    if style(fault) != "partition" or not links:
         return None
     larger = max(fault.links.values(), key=len)
     smaller = fault.links.get(larger[0], [])
@@ -39,21 +39,21 @@ def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
     return (larger, smaller) if is_reversed else (smaller, larger)
 
 
-def cut_off(fault: InjectedFault) -> str:
+def describe_isolation(fault: InjectedFault) -> str:
     """`n3 is cut off from n1 and n2`, if the fault has two sides; else empty."""
     if (both := sides(fault)) is None:
         return ""
     smaller, larger = both
-    verb = "refused by" if is_refusal(fault.kind) else "cut off from"
+    verb = "refused by" if is_refusal(fault.type) else "cut off from"
     port = on_port(fault.parameters)
     return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}{port}"
 
 
 def fault_name(fault: InjectedFault) -> str:
     """The kind of fault and its targets: `kill of n1`, `clock jump on n2`, `packet loss at n1 and n2`."""
-    if fault.kind in KINDS and KINDS[fault.kind].changes_members and fault.targets:
+    if fault.type in FAULT_TYPES and FAULT_TYPES[fault.type].changes_members and fault.targets:
         return f"{fault_noun(fault)} of {' by '.join(fault.targets)}"
-    effect = KINDS[fault.kind].effect if fault.kind in KINDS else ""
+    effect = FAULT_TYPES[fault.type].effect if fault.type in FAULT_TYPES else ""
     preposition = {"degraded": "at", "clock": "on", "disk": "on", "names": "on"}.get(effect, "of")
     preposition = "on" if fault.parameters.get("corrupts") or fault.parameters.get("process") else preposition
     return fault_noun(fault) + (f" {preposition} {join_names(fault.targets)}" if fault.targets else "")
@@ -62,28 +62,33 @@ def fault_name(fault: InjectedFault) -> str:
 def fault_noun(fault: InjectedFault) -> str:
     """What a sentence calls the kind of fault: `kill`, `clock jump`, `packet loss`."""
     if change := fault.parameters.get("change"):
-        return f"{fault.kind.replace('-', ' ')} {change}"
-    noun = kind_noun(fault.kind).removesuffix(" of a member")
+        return f"{fault.type.replace('-', ' ')} {change}"
+    noun = fault_type_noun(fault.type).removesuffix(" of a member")
     noun += f" of {program}" if (program := fault.parameters.get("process")) else ""
     return noun + (f" (port {port})" if (port := fault.parameters.get("port")) else "")
 
 
 def summarize_fault(fault: InjectedFault) -> str:
     """The name of the fault, or else `partition: n3 is cut off from n1 and n2`."""
-    return f"{kind_noun(fault.kind)}: {cut_off(fault)}" if cut_off(fault) else fault_name(fault)
+    return (
+        f"{fault_type_noun(fault.type)}: {describe_isolation(fault)}"
+        if describe_isolation(fault)
+        else fault_name(fault)
+    )
 
 
 def describe_fault(fault: InjectedFault) -> str:
     """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is cut off from n1 and n2`."""
-    name, is_cut = fault_name(fault) + _choices(fault), style(fault) == "cut"
-    is_cut = is_cut or any("drops" in effect for effect in fault.effects)
-    verb = "receives nothing from" if is_cut else "has a degraded link from"
+    name, is_partition = fault_name(fault) + _choices(fault), style(fault) == "partition"
+    is_partition = is_partition or any("drops" in effect for effect in fault.effects)
+    verb = "receives nothing from" if is_partition else "has a degraded link from"
     port = on_port(fault.parameters)
     links = [f"{host} {verb} {join_names(peers)}{port}" for host, peers in fault.links.items() if peers]
-    if cut_off(fault):
-        return f"{name}: {cut_off(fault)}"
+    if describe_isolation(fault):
+        return f"{name}: {describe_isolation(fault)}"
     if len(links) > LINKS_NAMED_MAX:
-        return f"{name}: {plural(sum(map(len, fault.links.values())), 'link')} {'cut' if is_cut else 'degraded'}{port}"
+        link_count = plural(sum(map(len, fault.links.values())), "link")
+        return f"{name}: {link_count} {'cut' if is_partition else 'degraded'}{port}"
     details = "; ".join(links) or _changes(fault)
     return f"{name}: {details}" if details else name
 
@@ -97,10 +102,10 @@ def describe_latency(timeline: Timeline) -> str:
     return visible(f"{asked.get('delay_ms', 0):g}{jitter} ms{measured and f'; measured on {measured}'}")
 
 
-def kind_descriptions(timeline: Timeline) -> dict[str, str]:
+def fault_type_descriptions(timeline: Timeline) -> dict[str, str]:
     """What each kind of fault in the run does, as far as this version knows the kind."""
-    kinds = {fault.kind for fault in timeline.faults.values()}
-    return {name: kind.doc for name, kind in KINDS.items() if name in kinds}
+    fault_types = {fault.type for fault in timeline.faults.values()}
+    return {name: fault_type.doc for name, fault_type in FAULT_TYPES.items() if name in fault_types}
 
 
 def fault_row(fault: InjectedFault) -> dict[str, Any]:
@@ -108,7 +113,7 @@ def fault_row(fault: InjectedFault) -> dict[str, Any]:
     armed = fault.outcome == "armed"
     return {
         "id": visible(fault.id),
-        "kind": visible(fault.kind),
+        "type": visible(fault.type),
         "style": style(fault),
         "name": visible(summarize_fault(fault)),
         "index": fault.op,
@@ -125,7 +130,7 @@ def fault_row(fault: InjectedFault) -> dict[str, Any]:
         "evidence": _evidence(fault.evidence),
         "stop_evidence": _evidence(fault.stop_evidence),
         "packets": fault.packets,
-        "measured": visible(truncate(describe_measurements(fault.kind, fault.stop_evidence), EVIDENCE_MAX)),
+        "measured": visible(truncate(describe_measurements(fault.type, fault.stop_evidence), EVIDENCE_MAX)),
         "changes": fault.changes,
     }
 
@@ -137,7 +142,7 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
     names = [summarize_fault(fault), fault_name(fault), fault_noun(fault)]  # the longest first
     return {
         "id": visible(fault.id),
-        "kind": visible(fault.kind),
+        "type": visible(fault.type),
         "style": style(fault),
         "parameters": _parameters(fault),
         "description": visible(describe_fault(fault)),
@@ -163,7 +168,7 @@ def _choices(fault: InjectedFault) -> str:
 
 
 def _changes(fault: InjectedFault) -> str:
-    return truncate(describe_changes(fault.kind, fault.evidence), EVIDENCE_MAX)
+    return truncate(describe_changes(fault.type, fault.evidence), EVIDENCE_MAX)
 
 
 def _parameters(fault: InjectedFault) -> str:

@@ -62,8 +62,8 @@ def as_dict(value: Any) -> dict[str, Any]:
 def format_field(name: str, value: Any) -> tuple[str, str]:
     """A label and a value, with the unit moved from one to the other.
 
-    >>> format_field("bound_s", 3.2)
-    ('bound', '3.2 s')
+    >>> format_field("deadline_s", 3.2)
+    ('deadline', '3.2 s')
     """
     for suffix, unit in (("_per_s", "/s"), ("_s", " s"), ("_ms", " ms")):
         if name.endswith(suffix) and isinstance(value, int | float):

@@ -48,7 +48,7 @@ def calls_of(proof: Iterable[Op]) -> list[Call]:
 
 def draw(violation: Violation, proof: list[Op]) -> ListPicture | None:
     """Returns None for a violation of another promise."""
-    if violation.promise != "linearizable" or not (calls := calls_of(proof)):
+    if violation.guarantee != "linearizable" or not (calls := calls_of(proof)):
         return None
     ops = [op for op in proof if op.type != "info"]
     positions = {op.index: position for position, op in enumerate(ops)}

@@ -11,7 +11,7 @@ from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.roster import describe_change
 from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.report.formatting import as_dict, compact, truncate
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
 QUOTE_MAX = 90
@@ -91,15 +91,15 @@ def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:
     return f"{words.role(value.get('role'))}{leader}{details}"
 
 
-def _describe_step(kind: str, value: Mapping[str, Any]) -> str:
+def _describe_step(fault_type: str, value: Mapping[str, Any]) -> str:
     """A completed step of a fault.  Only the kind knows what the fields of its op mean."""
     hosts, starts = [str(host) for host in value.get("hosts") or ()], value.get("step") == "start"
-    if kind in KINDS and value.get("step") == "change":
-        text = KINDS[kind].describe_change(hosts)
-    elif kind in KINDS:
-        text = KINDS[kind].describe(starts, hosts, value)
+    if fault_type in FAULT_TYPES and value.get("step") == "change":
+        text = FAULT_TYPES[fault_type].describe_change(hosts)
+    elif fault_type in FAULT_TYPES:
+        text = FAULT_TYPES[fault_type].describe(starts, hosts, value)
     else:
-        text = f"{kind} of {join_names(hosts)} {'begins' if starts else 'is over'}"
+        text = f"{fault_type} of {join_names(hosts)} {'begins' if starts else 'is over'}"
     trigger = value.get("trigger")
     if starts and isinstance(trigger, dict):
         return f"{text} {describe_trigger(trigger, hosts, value.get('late_ms'))}"

@@ -27,10 +27,11 @@ from onethrone.harness.common import files
 from onethrone.harness.common.rerun import confirm_command, rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.explanation import tell
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.story import tell
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.run_op import run_of
+from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import findings, registry
 from onethrone.harness.systems.logs.log_formats import STORES
@@ -58,21 +59,21 @@ class KnownFinding(NamedTuple):
     """The project's own issue or fix; may be empty."""
     page: str
     """Its section, such as `docs/findings.md#nats-forgets-votes-within-a-term`."""
-    broke_promise: bool
+    has_violation: bool
     """False if it shows only in the errors that the servers reported."""
     unless: str = ""
     """A mistake in the user's program that has the same symptom."""
-    other_promise: str = ""
+    other_guarantee: str = ""
     """The broken promise that it shows in, if that is not the one whose story is told."""
 
     @property
     def sentence(self) -> str:
         """The finding and its fix, for a reader."""
         fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "We know of no fix."
-        subject = "This looks" if self.broke_promise else "The errors that the servers reported look"
-        subject = f"The violation of {self.other_promise} looks" if self.other_promise else subject
-        doubt = f" It looks the same if {self.unless}." if self.unless else ""
-        return f'{subject} like a known bug: "{self.title}". {fix}{doubt}'
+        subject = "This looks" if self.has_violation else "The errors that the servers reported look"
+        subject = f"The violation of {self.other_guarantee} looks" if self.other_guarantee else subject
+        caveat = f" It looks the same if {self.unless}." if self.unless else ""
+        return f'{subject} like a known bug: "{self.title}". {fix}{caveat}'
 
 
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
@@ -83,10 +84,10 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     finding, violation = match
     fixed_in = finding.fix_for(finding.version_in(timeline))
     known = KnownFinding(finding.title, fixed_in, finding.url, finding.page, violation is not None, finding.unless)
-    if violation is None or violation.promise == verdict.worst_first[0].promise:
+    if violation is None or violation.guarantee == verdict.worst_first[0].guarantee:
         return known
     # A system may have several bugs, and the fix for this one need not end the worst violation.
-    return known._replace(other_promise=violation.promise)
+    return known._replace(other_guarantee=violation.guarantee)
 
 
 def where_to_run(path: Path) -> str:
@@ -117,11 +118,11 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     simulated, again = (folder / "simulated.json").exists(), rerun_command(path, str(failure or ""))
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check it again", again)]
-    if verdict.broken and needs_its_test(path, verdict.worst_first[0]):
+    if verdict.violated and needs_its_test(path, verdict.worst_first[0]):
         return [_step("Check it again (only your test can repeat it)", "check", str(folder)), *_to_send(folder)]
     if verdict.valid is False:
         return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again), failure or folder))
-    if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.unknown} & _STARVED:
+    if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.inconclusive} & _STARVED:
         return [NextStep("Run it again on a less busy machine", again)]
     return [*([] if simulated else _variations(folder, verdict)), NextStep("Run it again", again)]
 
@@ -147,17 +148,17 @@ def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
     plan, seed = folder / "plan.toml", verdict.run.get("seed")
     if verdict.unconfirmed:
         yield NextStep("Repeat it at your own settings", confirm_command(folder))
-    if not _draws_faults(plan):
+    if not _generates_faults(plan):
         return
     if verdict.valid is True:
         other_seed = seed % SEED_MAX + 1 if isinstance(seed, int) else 1
         yield _step("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed))
-    elif {reason.code for reason in verdict.unknown} & _TOO_SHORT:
+    elif {reason.code for reason in verdict.inconclusive} & _TOO_SHORT:
         limit_s = max(60, 2 * round(verdict.run.get("length_s", 0)))
         yield _step("Run it for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s))
 
 
-def _draws_faults(plan: Path) -> bool:
+def _generates_faults(plan: Path) -> bool:
     """Whether the plan leaves its faults to the seed."""
     try:
         return not as_dict(tomllib.loads(files.read(plan).decode()).get("nemesis")).get("schedule")
@@ -168,13 +169,13 @@ def _draws_faults(plan: Path) -> bool:
 def has_given_schedule(path: Path) -> bool:
     """Whether this is the folder of a run on hosts whose faults were not drawn."""
     plan = resolve(path) / "plan.toml"
-    return plan.exists() and not plan.with_name("simulated.json").exists() and not _draws_faults(plan)
+    return plan.exists() and not plan.with_name("simulated.json").exists() and not _generates_faults(plan)
 
 
 def _after_failure(
     folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
 ) -> Iterator[NextStep]:
-    worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
+    worst = ["--guarantee", verdict.worst_first[0].guarantee] if len(verdict.violated) > 1 else []
     if fix := release_with_fix(verdict, timeline):
         system = f"{verdict.run.get('system', '')}@{fix}"
         release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
@@ -209,12 +210,12 @@ def _to_send(folder: Path) -> Iterator[NextStep]:
     yield _step("Pack it for a colleague", "pack", str(folder))
 
 
-def refuse_if_it_needs_its_test(folder: Path, promise: str, command: str) -> None:
+def refuse_if_it_needs_its_test(folder: Path, guarantee: str, command: str) -> None:
     """Raise UsageError if a command that repeats the run's schedule could never break this promise again."""
-    worst = next((violation for violation in recheck(folder).worst_first if violation.promise == promise), None)
+    worst = next((violation for violation in recheck(folder).worst_first if violation.guarantee == guarantee), None)
     if worst and needs_its_test(folder, worst):
         raise UsageError(
-            f"{promise} broke in operations that your test made itself, and {command} cannot repeat those",
+            f"{guarantee} broke in operations that your test made itself, and {command} cannot repeat those",
             where=str(folder),
             remedy=f"Make them in a custom workload (docs/custom-checks.md), and {command} a run of that.",
         )
@@ -241,13 +242,13 @@ def needs_its_test(path: Path, violation: Violation) -> bool:
 class Briefing(NamedTuple):
     """What goes with a verdict: the story of its worst violation, a known bug like it, and what to do next."""
 
-    story: str = ""
+    explanation: str = ""
     finding: str = ""
     step: NextStep | None = None
 
     def __str__(self) -> str:
         step = f"{self.step.label}:\n  {self.step.command}" if self.step else ""
-        return "\n\n".join(filter(None, [self.story, self.finding, step]))
+        return "\n\n".join(filter(None, [self.explanation, self.finding, step]))
 
 
 def brief(path: Path, verdict: Verdict) -> Briefing:
@@ -256,19 +257,20 @@ def brief(path: Path, verdict: Verdict) -> Briefing:
         return Briefing(step=next_steps(path, verdict, Timeline.of(()))[0])
     record = RunRecord.of(read(path), verdict.worst_first, is_shrunk(path))
     finding, step = known_finding(verdict, record.timeline), next_steps(path, verdict, record.timeline)[0]
-    story = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
-    return Briefing(story, finding.sentence if finding else "", step)
+    explanation = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
+    return Briefing(explanation, finding.sentence if finding else "", step)
 
 
-def story_of(folder: Path, promise: str = "") -> str:
+def explanation_of(folder: Path, guarantee: str = "") -> str:
     """For a terminal: the story of a run's worst violation, or a promise's; empty if none.  Raises HistoryError."""
-    worst_first = [violation for violation in recheck(folder).worst_first if promise in ("", violation.promise)]
+    worst_first = [violation for violation in recheck(folder).worst_first if guarantee in ("", violation.guarantee)]
     return str(tell(RunRecord.of(read(folder), worst_first, is_shrunk(folder)), worst_first[0])) if worst_first else ""
 
 
 def is_shrunk(folder: Path) -> bool:
     """Whether `shrink` made this run: as a simulated case, or in a search on hosts (`OUT/runs/NAME/TIME`)."""
-    return (folder / "story.txt").exists() or (folder / "../../../search.json").exists()
+    has_explanation = any((folder / name).exists() for name in EXPLANATION_NAMES)
+    return has_explanation or (folder / "../../../search.json").exists()
 
 
 def _step(label: str, *arguments: str) -> NextStep:

@@ -10,9 +10,9 @@ from onethrone.checker.results import Result, Violation
 from onethrone.checker.summary import stat_labels
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import US, as_dict, format_field, visible
 from onethrone.harness.report.list_picture import ListPicture
-from onethrone.harness.report.story import Story
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
 """The bound of `convergence` in a history that states none.  A test compares it with the checker's."""
@@ -24,7 +24,7 @@ class ViolationRow(NamedTuple):
     number: int
     violation: Violation
     message: str
-    story: Story
+    explanation: Explanation
     ops: list[tuple[int, bool]]
     """The index of each op of its proof, and whether the page quotes that op."""
     undelivered: dict[str, Any] | None
@@ -32,20 +32,20 @@ class ViolationRow(NamedTuple):
     picture: ListPicture | None = None
 
 
-class DamageCard(NamedTuple):
+class ImpactCard(NamedTuple):
     """The violations of one type."""
 
-    damage: str
-    promise: str
+    impact: str
+    guarantee: str
     statement: str
     rows: list[ViolationRow]
     unlisted: int
     """On the last card of a promise, the number of its violations that were only counted."""
 
 
-def statement_of(promise: str, words: Vocabulary) -> str:
+def statement_of(guarantee: str, words: Vocabulary) -> str:
     """What a promise says, in the system's words; empty for one that this version does not know."""
-    return words.fill(catalog.promises()[promise].statement) if promise in catalog.promises() else ""
+    return words.fill(catalog.guarantees()[guarantee].statement) if guarantee in catalog.guarantees() else ""
 
 
 def in_own_words(name: str, words: Vocabulary) -> str:
@@ -65,35 +65,35 @@ def span_of(violation: Violation) -> tuple[int, int]:
 
 def headline(verdict: Verdict) -> dict[str, Any]:
     """The verdict as the top of the page states it."""
-    misses = [_damage_row(miss, verdict) for miss in verdict.fast_misses]
-    fault_damage = {
-        "fault_damage_text": visible(verdict.fault_damage_text),
-        "fault_damage": [_damage_row(damage, verdict) for damage in verdict.fault_damage],
+    misses = [_impact_row(miss, verdict) for miss in verdict.fast_misses]
+    fault_impact = {
+        "fault_impact_text": visible(verdict.fault_impact_text),
+        "fault_impact": [_impact_row(impact, verdict) for impact in verdict.fault_impact],
     }
     return {
-        "status": {True: "valid", False: "invalid", "unknown": "unknown"}[verdict.valid],
-        "subject": visible(verdict.subject),
+        "status": {True: "passed", False: "failed", "unknown": "inconclusive"}[verdict.valid],
+        "cluster_under_test": visible(verdict.cluster_under_test),
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
         "cost_text": visible(verdict.cost_text),
         "caveats": visible(verdict.caveats),
         "reasons": [visible(reason) for reason in verdict.reasons],
         **({"fast_misses": misses} if misses else {}),
-    } | (fault_damage if verdict.fault_damage else {})
+    } | (fault_impact if verdict.fault_impact else {})
 
 
-def _damage_row(damage: Violation, verdict: Verdict) -> dict[str, Any]:
-    group = "" if damage.group is None else f" ({verdict.group_name(damage.group)})"
-    faults = list(dict.fromkeys(fault["fault"] for fault in damage.faults))
+def _impact_row(impact: Violation, verdict: Verdict) -> dict[str, Any]:
+    group = "" if impact.group is None else f" ({verdict.group_name(impact.group)})"
+    faults = list(dict.fromkeys(fault["fault"] for fault in impact.faults))
     return {
-        "time": damage.time,
-        "message": visible(damage.message + group),
+        "time": impact.time,
+        "message": visible(impact.message + group),
         "faults": faults,
-        "promise": damage.promise,
+        "guarantee": impact.guarantee,
     }
 
 
-def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
+def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
     """`explanations` has, for each promise, where its bound comes from or why it is not judged."""
     metrics = dict(result.stats)
     metrics |= {f"{state}_s": length_s for state, length_s in as_dict(metrics.pop("account_s", None)).items()}
@@ -103,17 +103,17 @@ def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabula
             label, text = format_field(name, value)
             stats.append((labels.get(name, in_own_words(label, words)), text))
     reasons = [visible(reason) for reason in result.reasons]
-    if (explanation := explanations.get(result.name)) and result.judged:
+    if (explanation := explanations.get(result.name)) and result.checked:
         stats.append(("the time bound is", explanation))
     elif explanation:
         reasons.insert(0, f"not judged: {explanation}")
-    undecided = "unknown" if result.tested or result.must_be_tested else "not tested"
+    undecided = "inconclusive" if result.tested or result.must_be_tested else "not tested"
     return {
         "name": in_own_words(result.name, words),
         "statement": visible(result.description) or statement_of(result.name, words),
-        "status": {True: "held", False: "broken", "unknown": undecided}[result.valid],
+        "status": {True: "held", False: "violated", "unknown": undecided}[result.valid],
         "violations": result.violation_count,
-        "judged": result.judged,
+        "checked": result.checked,
         "stats": stats,
         "reasons": reasons,
     }
@@ -124,31 +124,31 @@ def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
 
     One that was discovered only later, such as a lost write, also has the span of its `cause`.
     """
-    number, violation, focus = row.number, row.violation, row.story.focus
-    promise = catalog.promises().get(violation.promise)
+    number, violation, focus = row.number, row.violation, row.explanation.focus
+    guarantee = catalog.guarantees().get(violation.guarantee)
     return {
         "n": number,
         "t": violation.time // US,
         "a": None if violation.since is None else violation.since // US,
         "b": None if violation.until is None else violation.until // US,
         **({"cause": [time // US for time in focus]} if focus and focus[1] < violation.time else {}),
-        "condition": words.fill(promise.condition) if promise else "",
-        "promise": in_own_words(violation.promise, words),
+        "condition": words.fill(guarantee.condition) if guarantee else "",
+        "guarantee": in_own_words(violation.guarantee, words),
         "message": visible(violation.message),
         "op": violation.ops[0] if violation.ops else 0,
-        **({"quorumless": list(map(visible, violation.servers))} if violation.promise == "stepping-down" else {}),
+        **({"quorumless": list(map(visible, violation.servers))} if violation.guarantee == "stepping-down" else {}),
     }
 
 
-def by_damage(rows: Sequence[ViolationRow], verdict: Verdict) -> list[DamageCard]:
+def by_impact(rows: Sequence[ViolationRow], verdict: Verdict) -> list[ImpactCard]:
     """A card for each sentence of the damage.  `rows` are all violations, worst first."""
     unlisted = {result.name: result.more_violations for result in verdict.results}
     descriptions = {result.name: visible(result.description) for result in verdict.results}
     cards, end = [], len(rows)
-    for damage in reversed(verdict.damage):
-        of_type, end = list(rows[damage.violation - 1 : end]), damage.violation - 1
-        promise = of_type[0].violation.promise
-        name = in_own_words(promise, verdict.words)
-        statement = descriptions.get(promise) or statement_of(promise, verdict.words)
-        cards.append(DamageCard(visible(damage.text), name, statement, of_type, unlisted.pop(promise, 0)))
+    for impact in reversed(verdict.impact):
+        of_type, end = list(rows[impact.violation - 1 : end]), impact.violation - 1
+        guarantee = of_type[0].violation.guarantee
+        name = in_own_words(guarantee, verdict.words)
+        statement = descriptions.get(guarantee) or statement_of(guarantee, verdict.words)
+        cards.append(ImpactCard(visible(impact.text), name, statement, of_type, unlisted.pop(guarantee, 0)))
     return cards[::-1]

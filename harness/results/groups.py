@@ -1,4 +1,4 @@
-"""One group out of a history with many, for readers that follow one leader (docs/judging.md, "Groups")."""
+"""One group out of a history with many, for readers that follow one leader (docs/checking.md, "Groups")."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ monitor also feeds it to `harness.common.leaders`, since a fault aimed at "the l
 It adds a lock, and what the controller knows of `members`, `processes` and lost hosts.
 
 Where candidates compete for a lease, the other servers are its store, and only they lead or follow.  Which candidates
-act is in `harness.results.acting`.
+act is in `harness.results.working_candidates`.
 
 This view aims faults and tells a person what goes on; no verdict is made from it (the checkers read the history, and
 nothing else).
@@ -28,12 +28,12 @@ from onethrone.harness.common import signals
 from onethrone.harness.common.leaders import Leaders, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.transitions import Transition, transition_of
-from onethrone.harness.results.acting import ActingCandidates
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.members import CurrentMembers
 from onethrone.harness.results.processes import ProcessStates
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.state_text import describe_end, describe_reports, describe_start
+from onethrone.harness.results.working_candidates import WorkingCandidates
 from onethrone.nemesis.targets import ClusterView
 
 _Answer = TypeVar("_Answer")
@@ -59,7 +59,7 @@ class ClusterMonitor:
         self._hosts = tuple(servers)
         self.candidates = tuple(candidates)
         self._probed = lease is not None and lease.probed
-        self._acting = ActingCandidates(lease.duration_s if lease else 0.0)
+        self._working = WorkingCandidates(lease.duration_s if lease else 0.0)
         self.lock = threading.RLock()
         self._changed = threading.Condition(self.lock)
         self._waiting = 0
@@ -73,8 +73,8 @@ class ClusterMonitor:
         self.faults_in_force = False
         """Set by the nemesis."""
         self.services: tuple[str, ...] = ()
-        self.deciders: tuple[str, ...] = ()
-        self.leading_decider: str | None = None
+        self.coordinators: tuple[str, ...] = ()
+        self.leading_coordinator: str | None = None
         """Both as in `ClusterView`."""
 
     def report(
@@ -115,19 +115,19 @@ class ClusterMonitor:
 
     def _update_candidate(self, host: str, f: str) -> None:
         if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
-            self._acting.saw_wait(host, self._recorder.now())
+            self._working.saw_wait(host, self._recorder.now())
         elif f == "lead":
-            self._acting.saw_turn(host, self._recorder.now())
+            self._working.saw_turn(host, self._recorder.now())
         end = self.processes.last_stop(host)
         if f == "stopped" and end.get("how") == "exit" and not end.get("asked"):
             self._progress.log(f"{host} exited with code {end.get('code')}")
 
-    def saw_act(self, host: str) -> None:
+    def saw_work(self, host: str) -> None:
         """Acts of this candidate have just arrived, whether or not they are recorded."""
         with self.lock:
             if self.processes.has_exited(host) and not self._probed:  # its last lines, late
                 return
-            for line in self._acting.saw_act(host, self._recorder.now()):
+            for line in self._working.saw_work(host, self._recorder.now()):
                 self._progress.log(line)
             if self._waiting:
                 self._changed.notify_all()
@@ -135,24 +135,24 @@ class ClusterMonitor:
     def leaderships(self) -> list[OngoingLeadership]:
         """Which candidates act now, and since when; first the one that began last."""
         with self.lock:
-            return self._acting.leaderships(self._recorder.now()) if self.candidates else []
+            return self._working.leaderships(self._recorder.now()) if self.candidates else []
 
-    def acting(self) -> tuple[str, ...]:
+    def working(self) -> tuple[str, ...]:
         """The candidates that act now, first the one that began last."""
         return tuple(leadership.host for leadership in self.leaderships())
 
     @property
-    def last_act_ns(self) -> int:
+    def last_work_ns(self) -> int:
         """The run time at which the latest act arrived."""
-        return self._acting.last_act_ns
+        return self._working.last_work_ns
 
-    def _with_somebody_acting(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
+    def _with_somebody_working(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
         """Whether the servers among these meet the condition, and one of the candidates among them, if any, acts."""
         hosts = set(servers)
         stores = [server for server in self.members.electors if server in hosts]
         with self.lock:
-            acts = hosts.isdisjoint(self.candidates) or not hosts.isdisjoint(self.acting())
-            return acts and (not stores or condition(stores))
+            is_working = hosts.isdisjoint(self.candidates) or not hosts.isdisjoint(self.working())
+            return is_working and (not stores or condition(stores))
 
     def report_lines(self, batch: Batch) -> None:
         """Record when lines of a log appeared, by our monotonic clock."""
@@ -178,7 +178,7 @@ class ClusterMonitor:
     def retire_service(self, host: str) -> None:
         """The service on this host has done its job, or never starts, so no fault hits it."""
         with self.lock:
-            self.services = tuple(other for other in self.services if other != host or host in self.deciders)
+            self.services = tuple(other for other in self.services if other != host or host in self.coordinators)
 
     def log(self, message: str) -> None:
         """Log a step of the run."""
@@ -199,7 +199,7 @@ class ClusterMonitor:
         """Record which servers a fault may be pausing from now on."""
         with self.lock:
             self.processes.paused[fault] = servers
-            self._acting.saw_pause(servers)
+            self._working.saw_pause(servers)
             if not servers:
                 del self.processes.paused[fault]
 
@@ -242,8 +242,8 @@ class ClusterMonitor:
                 spares=self.members.spares,
                 removed=self.members.removed(),
                 services=self.services,
-                deciders=self.deciders,
-                leading_decider=self.leading_decider,
+                coordinators=self.coordinators,
+                leading_coordinator=self.leading_coordinator,
             )
             return self._with_candidates(view) if self.candidates else view
 
@@ -251,13 +251,13 @@ class ClusterMonitor:
         running = [
             host for host in self.candidates if host in self.processes.running and not self.processes.is_paused(host)
         ]
-        acted = self._acting.acted
+        worked = self._working.worked
         return msgspec.structs.replace(
             view,
             candidates=self.candidates,
-            acting=self.acting(),
-            acted=tuple(sorted(acted, key=acted.__getitem__, reverse=True)),
-            waiting=tuple(self._acting.waiting(running, self._recorder.now())),
+            working=self.working(),
+            worked=tuple(sorted(worked, key=worked.__getitem__, reverse=True)),
+            waiting=tuple(self._working.waiting(running, self._recorder.now())),
         )
 
     @property
@@ -286,14 +286,14 @@ class ClusterMonitor:
 
         Of candidates, one has to act.
         """
-        return self._with_somebody_acting(servers, self._leaders.converged)
+        return self._with_somebody_working(servers, self._leaders.converged)
 
     def has_leader(self, servers: Iterable[str]) -> bool:
         """Whether all of these have reported a state, and each group has an established leader, whoever follows it.
 
         Of candidates, one has to act.
         """
-        return self._with_somebody_acting(servers, self._leaders.has_leader)
+        return self._with_somebody_working(servers, self._leaders.has_leader)
 
     def reports(self, server: str) -> dict[str | None, Transition | None]:
         """The server's last report on each of its groups; None where it has made none since it started."""
@@ -361,5 +361,5 @@ class ClusterMonitor:
         if server not in self.processes.running:
             return "was never started"
         if server in self.candidates:
-            return "acts" if server in self.acting() else "runs, and does not act"
+            return "acts" if server in self.working() else "runs, and does not act"
         return describe_reports(self._leaders, server)

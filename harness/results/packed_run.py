@@ -81,9 +81,9 @@ def name_of(folder: Path, verdict: Verdict | None = None) -> str:
         timeline, verdict = Timeline.of(islice(read(folder), STARTING_OPS)), verdict or recheck(folder)
     except (HistoryError, InvalidValue):
         return f"damaged-run{files.PACK_SUFFIX}"
-    outcome = "valid" if verdict.valid is True else "unknown"
+    outcome = "passed" if verdict.valid is True else "inconclusive"
     for worst in verdict.worst_first[:1]:
-        outcome = worst.code if worst.code in catalog.violation_types() else worst.promise
+        outcome = worst.code if worst.code in catalog.violation_types() else worst.guarantee
     parts = (timeline.run.system if timeline.run else "", timeline.version, outcome)
     words = (re.sub(r"[^A-Za-z0-9.]+", "-", str(part or ""))[:60].strip("-.") for part in parts)
     return f"{'-'.join(filter(None, words)) or 'run'}{files.PACK_SUFFIX}"

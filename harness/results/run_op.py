@@ -13,23 +13,24 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.schema import LIMITS, RunOp
+from onethrone.checker.replication import Replication
+from onethrone.checker.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common.transitions import typed
-from onethrone.harness.systems.interface import Ensemble, Profile, PromiseClaim, System
+from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
 
 SCHEMA = 1
 
 
-def client_promises() -> list[str]:
+def client_guarantees() -> list[str]:
     """The names of the promises that rest on what clients wrote and read."""
-    return [name for name, promise in catalog.promises().items() if "clients" in promise.needs]
+    return [name for name, guarantee in catalog.guarantees().items() if "clients" in guarantee.needs]
 
 
-def bounded_promises() -> dict[str, str]:
+def guarantees_with_deadline() -> dict[str, str]:
     """The promises for which every system states a bound, each with the name of that bound in the op."""
-    return {name: promise.bound.key for name, promise in catalog.promises().items() if promise.bound}
+    return {name: guarantee.deadline.key for name, guarantee in catalog.guarantees().items() if guarantee.deadline}
 
 
 def run_value(
@@ -37,29 +38,33 @@ def run_value(
     seed: int,
     system: System,
     ensemble: Ensemble,
-    bounds: Mapping[str, float] | None = None,
+    deadlines: Mapping[str, float] | None = None,
     *,
     simulated: bool = False,
     profile: Profile | None = None,
 ) -> dict[str, Any]:
-    """The value of the op `run`.  `bounds` (seconds, by name) and `profile` replace those of the system.
+    """The value of the op `run`.  `deadlines` (seconds, by name) and `profile` replace those of the system.
 
     Raises UsageError for a plug-in that states no bound.
     """
     profile = profile or system.profile()
-    overrides = {**profile.limits, **(bounds or {})}
-    bounded = _claims_by_bound(profile)
-    limited = {promise for name, promise in LIMITS.items() if name in overrides and profile.replication}
-    reported = {one.promise: one.why for one in profile.claims if one.kind == "reported" and one.promise not in limited}
-    if (clients := profile.clients) is None:
-        for promise in client_promises():
-            reported.setdefault(promise, f"{profile.name} has no client that could write and read")
-    reported |= {
-        name: reported[whole] for name in catalog.promises() if (whole := catalog.claimed_as(name)) in reported
+    overrides = {**profile.limits, **(deadlines or {})}
+    timed_specs = _specs_by_deadline(profile)
+    limited = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
+    reported = {
+        one.guarantee: one.why for one in profile.guarantees if one.kind == "reported" and one.guarantee not in limited
     }
-    claimed = [c.promise for c in profile.claims if catalog.is_opt_in(c.promise) and c.promise not in reported]
-    timing = {"boot_s": profile.timing.boot_bound_s, "detection_s": profile.timing.silence_s}
-    if profile.timing.availability_s > bounded["convergence_s"].bound_s and "convergence_s" not in overrides:
+    if (clients := profile.clients) is None:
+        for guarantee in client_guarantees():
+            reported.setdefault(guarantee, f"{profile.name} has no client that could write and read")
+    reported |= {
+        name: reported[whole] for name in catalog.guarantees() if (whole := catalog.declared_as(name)) in reported
+    }
+    enforced_opt_ins = [
+        c.guarantee for c in profile.guarantees if catalog.is_opt_in(c.guarantee) and c.guarantee not in reported
+    ]
+    timing = {"boot_s": profile.timing.boot_deadline_s, "detection_s": profile.timing.silence_s}
+    if profile.timing.availability_s > timed_specs["convergence_s"].deadline_s and "convergence_s" not in overrides:
         timing["availability_s"] = profile.timing.availability_s
     return {
         "schema": SCHEMA,
@@ -72,7 +77,7 @@ def run_value(
         "quorum": _quorum(ensemble),
         **({"groups": {}} if profile.features.many_leaders else {}),
         "settings": dict(profile.settings),
-        "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
+        "bounds": {deadline: spec.deadline_s for deadline, spec in timed_specs.items()} | timing | overrides,
         **({} if simulated else {"lookup_times": msgspec.to_builtins(profile.timing.lookups)}),
         "complete_reports": profile.complete_reports,
         **({"binding_reports": profile.binding_reports} if profile.binding_reports != profile.complete_reports else {}),
@@ -88,25 +93,34 @@ def run_value(
         **({"durable_epochs": True} if profile.features.durable_epochs else {}),
         **({"survives_power_cut": True} if profile.features.survives_power_cut else {}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
-        **({"replication": msgspec.to_builtins(profile.replication)} if profile.replication else {}),
+        **({"replication": _recorded_replication(profile.replication)} if profile.replication else {}),
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),
-        "unjudged": [promise for promise in reported if not catalog.is_opt_in(promise)],
-        **({"claimed": claimed} if claimed else {}),
+        "unjudged": [guarantee for guarantee in reported if not catalog.is_opt_in(guarantee)],
+        **({"claimed": enforced_opt_ins} if enforced_opt_ins else {}),
         "known_limits": msgspec.to_builtins(list(profile.known_limits)),
-        "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
+        "why": {spec.guarantee: spec.formula for deadline, spec in timed_specs.items() if deadline not in overrides}
+        | reported,
     }
 
 
-def _claims_by_bound(profile: Profile) -> dict[str, PromiseClaim]:
-    keys = bounded_promises()
-    bounded = {keys[claim.promise]: claim for claim in profile.claims if claim.promise in keys and claim.bound_s}
-    for promise, bound in keys.items():
-        if bound not in bounded:
+def _specs_by_deadline(profile: Profile) -> dict[str, GuaranteeSpec]:
+    keys = guarantees_with_deadline()
+    timed_specs = {
+        keys[spec.guarantee]: spec for spec in profile.guarantees if spec.guarantee in keys and spec.deadline_s
+    }
+    for guarantee, deadline in keys.items():
+        if deadline not in timed_specs:
             raise UsageError(
-                f"{profile.name} states no bound for {promise}",
-                remedy="A plug-in states one with a PromiseClaim, even if the promise is only reported.",
+                f"{profile.name} states no bound for {guarantee}",
+                remedy="A plug-in states one with a GuaranteeSpec, even if the promise is only reported.",
             )
-    return bounded
+    return timed_specs
+
+
+def _recorded_replication(replication: Replication) -> dict[str, Any]:
+    """Returns the replication settings under the keys that the history uses."""
+    fields: dict[str, Any] = msgspec.to_builtins(RecordedReplication(**msgspec.structs.asdict(replication)))
+    return fields
 
 
 def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
@@ -180,10 +194,10 @@ def refuse_imported(folder: Path) -> None:
         )
 
 
-def custom_promises(path: Path) -> dict[str, str]:
+def custom_guarantees(path: Path) -> dict[str, str]:
     """The reference of each promise of the user's that a history names, by name.  Nothing is loaded."""
-    promises = fields_of(path).get("promises")
-    return {name: str(reference) for name, reference in promises.items()} if isinstance(promises, dict) else {}
+    guarantees = fields_of(path).get("promises")
+    return {name: str(reference) for name, reference in guarantees.items()} if isinstance(guarantees, dict) else {}
 
 
 def _quorum(ensemble: Ensemble) -> dict[str, Any]:

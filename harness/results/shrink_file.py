@@ -11,6 +11,10 @@ from onethrone.checker.plural import plural
 from onethrone.harness.common import files
 
 FILE = "search.json"
+EXPLANATION = "explanation.txt"
+"""The file in which a shrunk simulated run says what happened."""
+EXPLANATION_NAMES = (EXPLANATION, "story.txt")
+"""The names of that file, including the one that releases before 0.6 used."""
 TEST = "test"
 """The folder of the pytest file, in that of a case or in a pack."""
 PACKED_TEST = ".packed-test"
@@ -22,8 +26,8 @@ CONFIRMATIONS = 3
 class Case(msgspec.Struct, frozen=True):
     """The smallest known schedule that breaks one promise.  Its paths start at the folder whose file lists it."""
 
-    promise: str
-    damage: str = ""
+    guarantee: str
+    impact: str = ""
     """How `run` broke the promise, as a sentence."""
     explanation: list[str] = []
     """The story of that violation in `run`: first its cause, and then what happened, a sentence for each step."""
@@ -39,7 +43,7 @@ class Case(msgspec.Struct, frozen=True):
     """The folder of a run that failed."""
     test: str = ""
     """The pytest file; empty if it could not be written."""
-    kinds: list[str] = []
+    fault_types: list[str] = []
     """The kind of each fault."""
 
     @property
@@ -56,13 +60,13 @@ class Case(msgspec.Struct, frozen=True):
 class ShrunkOnHosts(msgspec.Struct, frozen=True):
     """The result of the search so far."""
 
-    promise: str
+    guarantee: str
     """The promise that the smallest case breaks."""
     system: str
     servers: int
     faults: int
     faults_before: int
-    kinds: list[str]
+    fault_types: list[str]
     """Of the smallest case's faults, in order."""
     failing: str
     """The folder of a failing run of the smallest case, in the search's; empty if no run failed."""
@@ -78,10 +82,10 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
     whole: bool
     """The search finished: neither the budget nor an interruption ended it."""
     interrupted: bool = False
-    damage: str = ""
+    impact: str = ""
     """The worst that happened in the failing run, as a sentence."""
     cases: list[Case] = []
-    """One for each promise that any run broke, the worst first.  The fields above are about that of `promise`."""
+    """One for each promise that any run broke, the worst first.  The fields above are about that of `guarantee`."""
 
     @property
     def rates(self) -> str:
@@ -108,7 +112,7 @@ def failing_run(folder: Path) -> Path | None:
     """The run that stands for the folder of a search, or of one of its cases; None if there is none."""
     if result := load(folder):
         return files.below(folder, result.failing)
-    search = Path(os.path.realpath(folder)).parent.parent  # `SEARCH/cases/PROMISE`
+    search = Path(os.path.realpath(folder)).parent.parent  # `SEARCH/cases/GUARANTEE`
     cases = result.cases if (result := load(search)) else []
     return next((files.below(search, case.run) for case in cases if _is_same(search, case.folder, folder)), None)
 

@@ -27,7 +27,7 @@ def text(verdict: Verdict, **more: object) -> str:
 def read(file: Path) -> Verdict | None:
     """The verdict in a file; None if there is none, or it is damaged, or of a format before 0.3."""
     try:
-        fields = json.loads(files.read(file))
+        fields = json.loads(files.read_saved(file, "results.json"))
         results = [result | {"name": name} for name, result in fields["results"].items()]
         return msgspec.convert(fields | {"results": results}, Verdict)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
@@ -39,12 +39,12 @@ def recheck(path: Path, on_progress: Callable[[float], None] | None = None) -> V
 
     Raises HistoryError.
     """
-    return check(path, on_progress, saved_promises(path))
+    return check(path, on_progress, saved_guarantees(path))
 
 
-def saved_promises(path: Path) -> dict[str, Result]:
+def saved_guarantees(path: Path) -> dict[str, Result]:
     """By name, the results that custom promises got when this run, or history, was judged."""
-    names = run_op.custom_promises(path)
+    names = run_op.custom_guarantees(path)
     saved = read((path if path.is_dir() else path.parent) / "results.json") if names else None
     return {result.name: result for result in saved.results if result.name in names} if saved else {}
 

@@ -37,8 +37,8 @@ from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.services import containers_by_host, shared_volumes
+from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import RESOLVER, Backend
 
 
 @dataclass(frozen=True)

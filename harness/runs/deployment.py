@@ -35,7 +35,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.faults.fault_router import FaultRouter
-from onethrone.harness.runs.servers import boot_timeout, names
+from onethrone.harness.runs.servers import boot_timeout, dns_names
 from onethrone.harness.runs.servers.installation import Installation
 from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, Intake
 from onethrone.harness.runs.servers.own_errors import OwnErrors
@@ -106,7 +106,7 @@ class Deployment:
         )
         self.intake = Intake(installation.servers, run, directory, self._injectors, monitor)
         has_store = run.replication is not None and run.replication.holds_lock
-        self._store = StoreLeader(host for host in run.deciders if has_store and host in run.services)
+        self._store = StoreLeader(host for host in run.coordinators if has_store and host in run.services)
         self.files = ServerFiles(cluster, installation, self._injectors, self.intake, monitor)
         checked = [host for host, release in installation.release_on.items() if installation.health(host, release)]
         timeout = boot_timeout.of_run(plan, system, cluster)
@@ -185,9 +185,9 @@ class Deployment:
 
     def set_names(self, deadline_s: float) -> None:
         """Make the servers' names resolve on all hosts, if they have resolvers.  Raises HostError, UsageError."""
-        if names.has_resolvers(self._cluster):
+        if dns_names.has_resolvers(self._cluster):
             specs = self.installation.specs
-            requests = {host: names.records(self._cluster, specs, host) for host in specs}
+            requests = {host: dns_names.records(self._cluster, specs, host) for host in specs}
             self._injectors.expect_all(requests, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
@@ -380,11 +380,11 @@ class Deployment:
 
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         if stream == HEARTBEATS:
-            self._monitor.saw_act(host)
+            self._monitor.saw_work(host)
         elif stream == STORE_LOG:
             for line in (line for line in lines if isinstance(line, str)):
                 self._store.feed(host, line)
-            self._monitor.leading_decider = self._store.leader
+            self._monitor.leading_coordinator = self._store.leader
         else:
             self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
 

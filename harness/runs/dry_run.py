@@ -17,7 +17,7 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
-from onethrone.harness.plan import generator, run_length, trust
+from onethrone.harness.plan import generated_schedule, run_length, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, system_of
@@ -34,13 +34,13 @@ from onethrone.harness.systems.interface import (
     System,
 )
 from onethrone.nemesis import grudges
-from onethrone.nemesis.faults import BACKENDS, KINDS, Fault
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
 RUN = "RUN"
 """Stands for the name of the run's folder."""
-FOREIGN = f"You did not make this run here. Nothing of this was run, and a real run needs {trust.OPTION}."
+UNTRUSTED_NOTICE = f"You did not make this run here. Nothing of this was run, and a real run needs {trust.OPTION}."
 
 
 class DryRun(NamedTuple):
@@ -50,7 +50,7 @@ class DryRun(NamedTuple):
     text: str
 
 
-def dry_run(plan: Plan, *, foreign: bool = False, verbose: bool = False) -> DryRun:
+def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) -> DryRun:
     """`foreign`: the plan contains more than data, and is not this user's.
 
     Throwaway hosts and drawn faults are only summed up, unless it is `foreign` or `verbose`.
@@ -60,21 +60,21 @@ def dry_run(plan: Plan, *, foreign: bool = False, verbose: bool = False) -> DryR
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
     spec_with_services(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
-    system, ensemble = locate_system(plan, directory, connect=not foreign)
+    system, ensemble = locate_system(plan, directory, connect=not is_untrusted)
     run_length.refuse_if_too_slow(plan, system)
     if fixed_schedule is not None:
-        generator.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
+        generated_schedule.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
     if isinstance(system, AttachedSystem) or not plan.attach.enabled:
         programs.require_files(system, ensemble.nodes)
-    kinds = plan.nemesis.kinds if fixed_schedule is None else [fault.kind for fault in fixed_schedule.faults]
+    fault_types = plan.nemesis.faults if fixed_schedule is None else [fault.type for fault in fixed_schedule.faults]
     # What these hosts really have shows only when a run tries.
-    asked_for = {backend for kind in kinds for backend in KINDS[kind].backends}
+    asked_for = {backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends}
     assumed = {name: "" for name, backend in BACKENDS.items() if backend.common or backend in asked_for}
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, assumed), system, plan)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
-    unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
-    unsafe = [] if registry.is_compose(plan.system) and not foreign else unsafe  # it would list a file of our own
-    is_whole = verbose or foreign
+    unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), is_untrusted)
+    unsafe = [] if registry.is_compose(plan.system) and not is_untrusted else unsafe  # it would list a file of our own
+    is_whole = verbose or is_untrusted
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, is_whole)]
     if is_whole or not host_spec(plan.hosts).provisioned:
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
@@ -101,15 +101,20 @@ def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | N
     nemesis = NemesisPlan(schedule=plan.nemesis.schedule)
     hosts = msgspec.structs.replace(plan.hosts, systems={})  # these may be plug-ins, too
     schedule, _ = run_schedule.load_schedule(Plan(seed=plan.seed, hosts=hosts, nemesis=nemesis))
-    lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, foreign=True)
+    lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, is_untrusted=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
     return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])
 
 
-def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, foreign: bool) -> list[str]:
+def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, is_untrusted: bool) -> list[str]:
     if not unsafe:
         return []
-    return ["The plan contains more than data:", *trust.listing(unsafe, folder), *([FOREIGN] if foreign else []), ""]
+    return [
+        "The plan contains more than data:",
+        *trust.listing(unsafe, folder),
+        *([UNTRUSTED_NOTICE] if is_untrusted else []),
+        "",
+    ]
 
 
 def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
@@ -189,8 +194,8 @@ def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
         yield f"  when a fault ends the server: SIGKILL to its processes, and {_as_typed(server['hold'])}"
     if server["start"]:
         yield f"  when the fault is over: {_as_typed(server['start'])}"
-    for kinds, why in _unsupported_faults(system, name):
-        yield f"  never does {join_names(kinds)}: {why}"
+    for fault_types, why in _unsupported_faults(system, name):
+        yield f"  never does {join_names(fault_types)}: {why}"
 
 
 def _as_typed(command: Sequence[str]) -> str:
@@ -201,7 +206,7 @@ def _as_typed(command: Sequence[str]) -> str:
 def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], str]]:
     unsupported = system.server(name).unsupported_faults
     for why in dict.fromkeys(unsupported.values()):
-        yield [kind for kind, reason in unsupported.items() if reason == why], why
+        yield [fault_type for fault_type, reason in unsupported.items() if reason == why], why
 
 
 def _extent(schedule: Schedule) -> str:
@@ -212,7 +217,7 @@ def _extent(schedule: Schedule) -> str:
 
 
 def _sum_up(schedule: Schedule) -> str:
-    return f"{_extent(schedule)}: {', '.join(dict.fromkeys(fault.kind for fault in schedule.faults)) or 'none'}."
+    return f"{_extent(schedule)}: {', '.join(dict.fromkeys(fault.type for fault in schedule.faults)) or 'none'}."
 
 
 def _describe_schedule(schedule: Schedule) -> Iterator[str]:
@@ -221,8 +226,8 @@ def _describe_schedule(schedule: Schedule) -> Iterator[str]:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {describe_fault(schedule, fault)}"
     yield ""
     yield from _describe_conditions(schedule)
-    for kind in dict.fromkeys(fault.kind for fault in schedule.faults):
-        yield f"{kind}: {KINDS[kind].doc}"
+    for fault_type in dict.fromkeys(fault.type for fault in schedule.faults):
+        yield f"{fault_type}: {FAULT_TYPES[fault_type].doc}"
     for shape in dict.fromkeys(fault.shape for fault in schedule.faults if fault.shape):
         yield f"{shape}: {(grudges.SHAPES[shape].__doc__ or '').strip().splitlines()[0]}"
 
@@ -246,10 +251,10 @@ def describe_fault(schedule: Schedule, fault: Fault) -> str:
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
     waits += ", which the rest waits for" if fault.when and fault.when.blocks else ""
     waits += ", once the cluster has converged" if fault.after and not fault.until else ""
-    if fault.for_s is None and KINDS[fault.kind].changes_members:
+    if fault.for_s is None and FAULT_TYPES[fault.type].changes_members:
         lasts = "once and for all"
     elif fault.for_s is None:
         lasts = "until full recovery" if schedule.conditional else f"until {schedule.full_recovery_at_s:g} s"
     else:
         lasts = f"{'held for at least' if fault.until else 'for'} {fault.for_s:.1f} s"
-    return f"{fault.kind}{' ' if fault.shape else ''}{fault.shape}{targets} {lasts}{params}{waits}"
+    return f"{fault.type}{' ' if fault.shape else ''}{fault.shape}{targets} {lasts}{params}{waits}"

@@ -57,7 +57,7 @@ from onethrone.harness.runs import attach, programs
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.servers.boot_timeout import more_time
-from onethrone.harness.runs.servers.names import nodes_of
+from onethrone.harness.runs.servers.dns_names import nodes_of
 from onethrone.harness.runs.trial import USUALLY_S, TrialRun
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
@@ -231,7 +231,7 @@ def _boot(
         trial, began = _trial(lab, file, project), time.monotonic()
         if waiting := _watch(lab, logs, file, project, trial):
             return _to_form(lab, waiting, logs, file, project, path), True
-        if _is_unknown_election(trial, logs) or _lacks_only_a_bound(trial, logs, file):
+        if _is_unknown_election(trial, logs) or _lacks_only_a_deadline(trial, logs, file):
             _propose(lab, trial, time.monotonic() - began, logs, path, project, progress)
         failed = [name for name in logs if lab.has_failed(name)]
         completed = [name for name in logs if lab.is_gone(name) and name not in failed]
@@ -243,7 +243,7 @@ def _boot(
             time.sleep(AGAIN_S)
             keys = _recognized(lab, tier, logs, file, project)
         document.require_settings(keys, file, path, logs, failed)
-        document.require_deciders(tier, keys, path, logs, failed)
+        document.require_coordinators(tier, keys, path, logs, failed)
         # A service that has failed may have been one more member.  With another image it is none, like a dashboard.
         image = {name: one.container.image for name, one in project.services.items()}
         lacks_member = not {image[name] for name in failed}.isdisjoint(image[name] for name in names)
@@ -260,10 +260,10 @@ def _is_unknown_election(trial: Trial, logs: Mapping[str, ServiceLog]) -> bool:
     return not any(logs[one.name].role for one in trial.members.values()) and bool(trial.leaders()[-1])
 
 
-def _lacks_only_a_bound(trial: Trial, logs: Mapping[str, ServiceLog], file: SystemFile) -> bool:
+def _lacks_only_a_deadline(trial: Trial, logs: Mapping[str, ServiceLog], file: SystemFile) -> bool:
     """Whether the user's own servers are built on a library, of which we know the log and no timeouts."""
     tier = document.chosen_tier(file, logs)
-    if tier is None or "convergence" in file.claims or compose.described_by(file, tier.format.name):
+    if tier is None or "convergence" in file.guarantees or compose.described_by(file, tier.format.name):
         return False
     is_own = [one.name for one in trial.members.values() if one.built_from] == guess.in_order(tier.members)
     return is_own and not knowledge.of(tier.format.name).inspect and bool(trial.leaders()[-1])
@@ -302,13 +302,13 @@ def _recognized(
         return document.recognized(tier, logs, document.inspected(tier, servers, project.services.values()))
     if recognition.is_sharded(tier.format):
         return _one_shard(lab, tier, logs, file, described)
-    answers = lab.ask(described, tier.members, tier.deciders)
+    answers = lab.ask(described, tier.members, tier.coordinators)
     observers = [log for log in tier.voters if not answers[log.name].votes]
     voters = [log for log in tier.voters if log not in observers]
     if len(voters) >= tier.members_min and not file.members:
         tier = dataclasses.replace(tier, voters=voters, observers=[*tier.observers, *observers])
     elif observers:
-        answers[observers[0].name] = Answer(no_bounds=f"{observers[0].name} has no vote, so it cannot be a member")
+        answers[observers[0].name] = Answer(no_deadlines=f"{observers[0].name} has no vote, so it cannot be a member")
     return document.recognized(tier, logs, in_force.combined(described, answers, lab.aliases(project)))
 
 
@@ -317,7 +317,7 @@ def _one_shard(
 ) -> Recognized:
     """The shard that the file names, or else the largest.  The servers of the others decide.  Raises UsageError."""
     answers = lab.ask(described, [name for name, log in logs.items() if log.format is tier.format])
-    if why := next(filter(None, (one.no_bounds for one in answers.values())), ""):
+    if why := next(filter(None, (one.no_deadlines for one in answers.values())), ""):
         raise UsageError(f"the logs show {tier}, but not its shards: {why}", where=file.compose)
     shards = in_force.shards({name: one for name, one in answers.items() if one.shard})
     fitting = [shard for shard in shards if len(shard) >= tier.members_min and {*file.members} in (set(), {*shard})]
@@ -338,10 +338,10 @@ def _one_shard(
 def _own_settings(lab: _Lab, file: SystemFile, project: Project, path: Path) -> AssumedTable:
     """Run the file's own `[in_force]` until it works: no log shows when its servers are up.  Raises UsageError."""
     began_s, order = time.monotonic(), lab.deployment.order
-    while (assumed := in_force.combined(file, lab.ask(file, file.members), lab.aliases(project))).no_bounds:
+    while (assumed := in_force.combined(file, lab.ask(file, file.members), lab.aliases(project))).no_deadlines:
         _refuse_exited_members(lab, file, project)
         if order.time_left_s(began_s) <= 0:
-            problem = "\n".join([assumed.no_bounds, *order.quote_errors(lab.hosts[name] for name in file.members)])
+            problem = "\n".join([assumed.no_deadlines, *order.quote_errors(lab.hosts[name] for name in file.members)])
             remedy = joined(" ", ["Correct the command under [in_force].", more_time(order.waited_s(began_s))])
             raise UsageError(problem, where=str(path), remedy=remedy)
         time.sleep(AGAIN_S)
@@ -405,8 +405,8 @@ def _to_form(
             error = UsageError(error.texts["message"], where=error.texts["where"], remedy=remedy)
         raise error
     keys, described = _recognized(lab, tier, logs, file, project), compose.described_by(file, tier.format.name)
-    if keys.assumed.no_bounds or not (described and described.init):
-        raise document.unformed_error(tier, path, keys.assumed.no_bounds)
+    if keys.assumed.no_deadlines or not (described and described.init):
+        raise document.unformed_error(tier, path, keys.assumed.no_deadlines)
     return keys
 
 
@@ -449,7 +449,9 @@ class _Lab:
         details = [*order.quote_errors(self.hosts.values()), *order.hints()]
         return document.Timeout(self.timed_out_after_s, details, more_time(self.timed_out_after_s))
 
-    def ask(self, described: SystemFile, members: Collection[str], deciders: Collection[str] = ()) -> dict[str, Answer]:
+    def ask(
+        self, described: SystemFile, members: Collection[str], coordinators: Collection[str] = ()
+    ) -> dict[str, Answer]:
         """Run a file's `[in_force]` on the hosts of these members, and of the other services if it wants that."""
         others = [name for name in self.hosts if name not in members and not self.is_gone(name)]
         run = self.deployment.installation.directory
@@ -460,8 +462,11 @@ class _Lab:
             return partial(attach.run_script, self.cluster, self.hosts[name], os.path.dirname(run), env)
 
         hosts = {name: on_host(name) for name in (*members, *(others if described.in_force.services else ()))}
-        proxies = [name for name in others if described.replication and name not in deciders]
-        env = {"ONETHRONE_DECIDERS": " ".join(deciders), "ONETHRONE_SERVICES": " ".join(self._endpoints(proxies))}
+        proxies = [name for name in others if described.replication and name not in coordinators]
+        env = {
+            "ONETHRONE_COORDINATORS": " ".join(coordinators),
+            "ONETHRONE_SERVICES": " ".join(self._endpoints(proxies)),
+        }
         return in_force.ask(described, hosts, env)
 
     def _endpoints(self, names: Collection[str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Adds, removes and replaces members: the procedures behind the kinds of `nemesis.kinds.members`.
+"""Adds, removes and replaces members: the procedures behind the kinds of `nemesis.fault_types.members`.
 
 The model.  A system offers single steps (`harness.systems.members`), and a procedure is what an operator makes of them:
 
@@ -44,9 +44,9 @@ from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.members import MemberChange, Reconfiguration
 from onethrone.harness.workloads.interface import OperationFailed
-from onethrone.nemesis.kinds.interface import Request
-from onethrone.nemesis.kinds.load import WORKLOAD
-from onethrone.nemesis.kinds.members import MIN_VOTERS, PROCEDURE, RETURNS, STOPPED, VIA
+from onethrone.nemesis.fault_types.interface import Request
+from onethrone.nemesis.fault_types.load import WORKLOAD
+from onethrone.nemesis.fault_types.members import MIN_VOTERS, PROCEDURE, RETURNS, STOPPED, VIA
 
 POLL_S, RETRY_S = 0.05, 0.5
 """Seconds between two looks at the servers' lists, and after a try that was not accepted."""
@@ -114,7 +114,7 @@ class MemberChanges:
         """A procedure ends early once this is set."""
         self._system = system
         self._timing = system.profile().timing
-        self._boot_s = max(self._timing.boot_bound_s, boot_s)
+        self._boot_s = max(self._timing.boot_deadline_s, boot_s)
         self._first_host = hosts[0]
         self._deployment = deployment
         self._monitor = monitor

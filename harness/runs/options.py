@@ -59,10 +59,10 @@ from onethrone.harness.runs import consent
 from onethrone.harness.systems import mixed, notation, registry
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.nemesis import SEED_MAX
-from onethrone.nemesis.faults import BACKENDS, KINDS
-from onethrone.nemesis.kinds.backends import RELEASES
+from onethrone.nemesis.fault_types.backends import RELEASES
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
+from onethrone.nemesis.generator import MIN_DURATION_S
 from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.storm import MIN_DURATION_S
 
 LAB_SIZE = 3
 """Number of hosts for a system without a lease, if neither the options nor a plan or a schedule say."""
@@ -133,7 +133,7 @@ def described(
 
         def check_options(guessed: Path) -> first_boot.BootOptions:
             plan = _checked_before_boot(guessed, options)
-            if warning := _doubt_about_time_limit(plan):
+            if warning := _time_limit_warning(plan):
                 display.announce(warning)
             return first_boot.BootOptions(plan.time.boot_limit_s, results_of(options))
 
@@ -156,7 +156,7 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
     plan = plan.replace(system=str(guessed), system_settings=None, hosts=lab, ensemble=EnsemblePlan())
     has_schedule = options.get("schedule") is not None or bool(plan.nemesis.schedule)
     if has_schedule:
-        plan = plan.with_key("nemesis.kinds", ())  # a plan's own kinds are only for drawing
+        plan = plan.with_key("nemesis.faults", ())  # a plan's own kinds are only for drawing
     plan = overridden(plan, cast(Options, {**options, "schedule": source.schedule}))
     unknown_yet = {"never": (), "latency_s": None, "jitter_s": None}
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **unknown_yet))
@@ -170,11 +170,11 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
     if plan.nemesis.schedule:
         written_schedule.load(Path(plan.nemesis.schedule), possible_members, plan.seed, services)
     if not has_schedule:
-        _refuse_impossible_draw(plan, options)
+        _check_schedule_can_be_generated(plan, options)
     return plan
 
 
-def _refuse_impossible_draw(plan: plans.Plan, options: Options) -> None:
+def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None:
     """Raise UsageError if no schedule could be drawn, however short the servers' timeouts are."""
     if options.get("repeat"):
         raise _nothing_to_repeat()
@@ -186,15 +186,15 @@ def _refuse_impossible_draw(plan: plans.Plan, options: Options) -> None:
             remedy="Leave it out to get a length that suits your servers.",
         )
     system = plans.system_of(plan)
-    for kind in (KINDS[name] for name in plan.nemesis.kinds):
-        why = checks.why_fixed_members(plan, system) if kind.changes_members else ""
-        if RELEASES in kind.backends:
+    for fault_type in (FAULT_TYPES[name] for name in plan.nemesis.faults):
+        why = checks.why_fixed_members(plan, system) if fault_type.changes_members else ""
+        if RELEASES in fault_type.backends:
             why = mixed.why_no_upgrade(system, plans.host_names(plan)[0])
         if why:
-            raise UsageError(f"{kind.name}: {why}", remedy=Message("Leave it out of ", Option("kinds"), "."))
+            raise UsageError(f"{fault_type.name}: {why}", remedy=Message("Leave it out of ", Option("faults"), "."))
 
 
-def _doubt_about_time_limit(plan: plans.Plan) -> str:
+def _time_limit_warning(plan: plans.Plan) -> str:
     """A warning if the time limit is too short for the default timeouts of a system that the Compose file mentions."""
     from onethrone.harness.runs.scheduling import run_schedule
     from onethrone.harness.systems.compose.system import mentioned_systems
@@ -202,7 +202,7 @@ def _doubt_about_time_limit(plan: plans.Plan) -> str:
     for name in mentioned_systems(Path(plan.system)) if plan.time.limit_s and not plan.nemesis.schedule else ():
         usual = plans.Plan(system=name, hosts=HostsPlan(make=f"lab:{LAB_SIZE}"), time=TimePlan(plan.time.limit_s))
         try:
-            run_schedule.draw(usual, plans.system_of(usual), set(BACKENDS))
+            run_schedule.generate(usual, plans.system_of(usual), set(BACKENDS))
         except UsageError as error:
             return f"warning: with the default timeouts of {name}, {error.message}. Yours are known only after the boot"
     return ""
@@ -361,7 +361,7 @@ def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> p
     if options.get("plan") is None and schedule is None:
         plan = plan.replace(seed=random.SystemRandom().randint(0, SEED_MAX))
     if schedule or plan.nemesis.schedule:
-        plan = plan.with_key("nemesis.kinds", ())  # a plan's own kinds are only for drawing
+        plan = plan.with_key("nemesis.faults", ())  # a plan's own kinds are only for drawing
     elif options.get("repeat"):
         raise _nothing_to_repeat()
     return overridden(plan, options | {"schedule": schedule} if schedule else options)
@@ -409,9 +409,11 @@ _AS_IN_PLAN: dict[str, Callable[[Any], object]] = {
     "name": _name,
     "ssh_config": _ssh_config,
     "schedule": lambda path: str(schedule_file(Path(path)).resolve()),
-    "kinds": lambda kinds: tuple(kind.strip() for kind in (kinds.split(",") if isinstance(kinds, str) else kinds)),
+    "faults": lambda fault_types: tuple(
+        fault_type.strip() for fault_type in (fault_types.split(",") if isinstance(fault_types, str) else fault_types)
+    ),
     "bug": lambda bug: "" if bug == "none" else bug,
-    "promises": lambda promises: custom.promise_references(promises) or None,
+    "guarantees": lambda guarantees: custom.guarantee_references(guarantees) or None,
     "workload": custom.workload_reference,
 }
 """By keyword, how a value becomes that of the plan, for those that are not stored as they are."""
@@ -427,14 +429,16 @@ def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text
             error.message,
             remedy=Message("Name another with ", Option("workload"), ", or use ", Option("workload"), " default."),
         ) from None
-    for reference in plan.promises or ():
+    for reference in plan.guarantees or ():
         try:
-            custom.load(reference, "promise")
+            custom.load(reference, "guarantee")
         except UsageError as error:
             if plan_file is not None and not provenance.in_run(plan_file):
                 raise
             yield Message(
-                f"this run cannot be valid: {error.message}; ", Option("promises", "none"), " leaves your promises out"
+                f"this run cannot be valid: {error.message}; ",
+                Option("guarantees", "none"),
+                " leaves your promises out",
             )
 
 

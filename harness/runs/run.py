@@ -45,14 +45,14 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from onethrone.checker.failovers import why_no_bound
+from onethrone.checker.failovers import why_no_deadline
+from onethrone.checker.guarantees import catch_up
 from onethrone.checker.plural import plural
-from onethrone.checker.promises import catch_up
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.watch import PAST_BOUND
+from onethrone.checker.watch import PAST_DEADLINE
 from onethrone.harness import (
     ConnectionRefused,
     HarnessError,
@@ -69,7 +69,7 @@ from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.common.rerun import confirm_command
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
-from onethrone.harness.plan import custom, generator, latency, run_length
+from onethrone.harness.plan import custom, generated_schedule, latency, run_length
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
@@ -83,23 +83,23 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import AttachedDeployment, attach
+from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
-from onethrone.harness.runs.elections.first_act import NoAct
+from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.elections.interface import ElectionRules, RunWatch
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.faults.loads import Loads
-from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.servers import boot_timeout
+from onethrone.harness.runs.servers.dns_names import nodes_of
 from onethrone.harness.runs.servers.intake import NoEpochs
-from onethrone.harness.runs.servers.names import nodes_of
-from onethrone.harness.runs.servers.releases import Release, Releases, check_claims
+from onethrone.harness.runs.servers.releases import Release, Releases, check_same_guarantees
 from onethrone.harness.runs.servers.startup import RECHECK_S, SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
@@ -110,10 +110,10 @@ from onethrone.harness.workloads.custom import CustomOperations
 from onethrone.harness.workloads.interface import SocketLike
 from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
 from onethrone.harness.workloads.workers import GENTLE_RATE_PER_S, UnusableClients, Workload, WorkloadOptions
-from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
+from onethrone.nemesis.fault_types.backends import DATA_COPY
+from onethrone.nemesis.fault_types.data import copy_times
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Fault, check_actions
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import DATA_COPY
-from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import UndoFailure
 
@@ -126,7 +126,7 @@ REFUSALS: dict[type, str] = {
     IncompleteLog: "a log file cannot be read",
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
-    NoAct: "no act can be judged",
+    NoWorkReported: "no act can be judged",
     NoEpochs: "the leader names no epoch",
     SetupFailed: "the set-up failed",
 }
@@ -205,7 +205,7 @@ class RunOutcome:
         return {
             "valid": self.verdict.valid,
             "summary": self.verdict.summary,
-            "subject": self.verdict.subject,
+            "cluster_under_test": self.verdict.cluster_under_test,
             "failovers": self.verdict.failovers,
             "failure": self.failure,
             exit_codes.HOSTS_FAILED: self.hosts_failed,
@@ -258,7 +258,7 @@ def execute(
         UnreadableLog: Nothing in a server's log was understood.  The folder stays, with the logs.
         UnusableClients: The system's client starts on no host.  The folder stays, too.
         UnrunnableCommand: A server's command needs a program that its host lacks.  The folder stays, too.
-        NoAct: No candidate for a lease acted.  The folder stays, too.
+        NoWorkReported: No candidate for a lease acted.  The folder stays, too.
         SetupFailed: A service failed, or a dependency was never met.  The folder stays, too.
         NoEpochs: The system claims `unique-leader`, and its first leader names no epoch.  The folder stays, too.
     """
@@ -290,15 +290,15 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     schedule, left_out = run_schedule.load_schedule(plan)
     if left_out:
         progress.announce(
-            f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}"
+            f"left out of the schedule, as only {', '.join(plan.nemesis.faults)} are asked for: {left_out}"
         )
     if schedule is not None:
         system = system_of(plan)
-        generator.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
+        generated_schedule.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
         run_length.refuse_if_too_slow(plan, system_of(plan))
-        run_schedule.draw(plan.with_key("nemesis.scenarios", None), system_of(plan), set(BACKENDS))
+        run_schedule.generate(plan.with_key("nemesis.scenarios", None), system_of(plan), set(BACKENDS))
     return schedule
 
 
@@ -335,8 +335,8 @@ def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool, report:
         run.progress.log(f"the run ended early: {REFUSALS.get(type(refusal), failure)}")
     if repair := run.repair():
         LOG.error("%s", repair)
-    promises = () if run.live else run.plan.promises or ()  # those of a live cluster are in the test's process
-    verdict = write_verdict(run.folder, run.progress, failure, promises, report=report)
+    guarantees = () if run.live else run.plan.guarantees or ()  # those of a live cluster are in the test's process
+    verdict = write_verdict(run.folder, run.progress, failure, guarantees, report=report)
     if refusal:
         raise refusal
     return RunOutcome(verdict, run.folder, failure, isinstance(error, KeyboardInterrupt), error, repair)
@@ -367,7 +367,7 @@ class _Run:
         self.progress = progress
         self.names = all_hosts(plan)
         self.still_broken: list[str] = []
-        self.about_draw: dict[str, Any] = {}
+        self.generation_info: dict[str, Any] = {}
 
     def execute(self, fixed_schedule: Schedule | None) -> None:
         plan, folder, progress = self.plan, self.folder, self.progress
@@ -390,7 +390,7 @@ class _Run:
                 for line in run_length.warnings(plan, system):
                     progress.announce(line)
                 if fixed_schedule is None:
-                    self.about_draw = run_schedule.describe_draw(plan, system, ensemble, capabilities)
+                    self.generation_info = run_schedule.describe_generation(plan, system, ensemble, capabilities)
                     for line in run_schedule.lost_on_hosts(plan, system, ensemble, capabilities):
                         progress.announce(f"these hosts rule out {line}")
                 faults, capabilities = schedule, _needed_capabilities(capabilities, plan, system, schedule)
@@ -429,22 +429,22 @@ class _Run:
         upgrades = list(releases.by_version.values())
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
         value |= self.describe_programs(cluster, upgrades)
-        value |= self.about_draw
+        value |= self.generation_info
         timeout = boot_timeout.of_run(self.plan, system, cluster)
         value["start_timeout_s"] = timeout.total_s
         if timeout.restart_s > value["bounds"]["boot_s"]:
             value["bounds"]["restart_s"] = timeout.restart_s
-        if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
+        if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.faults):
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
         size = plural(len(run.candidates), "candidate") if run.candidates else plural(len(run.voters), "server")
-        self.progress.announce(f"testing {run.subject} ({size}), with seed {run.seed}")
+        self.progress.announce(f"testing {run.cluster_under_test} ({size}), with seed {run.seed}")
         for line in run.assumptions:
             self.progress.announce(line)
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
-        if run.default_faults and (reason := why_no_bound(run)):
+        if run.default_faults and (reason := why_no_deadline(run)):
             self.progress.announce(f"this run cannot be valid: {reason.message}")
         monitor = ClusterMonitor(
             recorder,
@@ -456,9 +456,9 @@ class _Run:
             run.lease,
             ensemble.spares,
         )
-        monitor.services, monitor.deciders = tuple(run.services), tuple(run.deciders)
+        monitor.services, monitor.coordinators = tuple(run.services), tuple(run.coordinators)
         rules = rules_of(system)
-        watch = rules.watch(recorder, monitor, first_op) if schedule.conditional or run.fast_bounds else None
+        watch = rules.watch(recorder, monitor, first_op) if schedule.conditional or run.fast_deadlines else None
         self.progress.start_clock()
         if isinstance(system, AttachedSystem):
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
@@ -608,7 +608,7 @@ class Phases:
             objection=lambda: self.rules.objection(self.deployment, self.monitor, self.folder.history),
         )
         self.not_undone, self.changes.cancelled = driver.not_undone, driver.finished
-        if self.deployment.faults.loads and any(KINDS[fault.kind].is_load for fault in schedule.faults):
+        if self.deployment.faults.loads and any(FAULT_TYPES[fault.type].is_load for fault in schedule.faults):
             self.deployment.faults.loads.prepare(driver.cursor)
         untried = self.log_untried(schedule)
         try:
@@ -636,7 +636,7 @@ class Phases:
     ) -> NemesisDriver:
         def stage_releases(faults: Sequence[Fault]) -> None:
             for release in releases.fetch(faults):
-                check_claims(self.system, release)
+                check_same_guarantees(self.system, release)
                 self.deployment.installation.stage(release)
 
         live_faults.prepare = stage_releases
@@ -712,7 +712,7 @@ class Phases:
 
     def wait_for_leader(self) -> None:
         """All servers must follow it only if the system claims `convergence`.  Raises HarnessError."""
-        if self.claims_convergence():
+        if self.enforces_convergence():
             self.wait_for(ClusterMonitor.converged)
             return
         self.wait_for(lambda monitor, names: monitor.converged(names) or monitor.has_leader(names))
@@ -727,9 +727,9 @@ class Phases:
             self.progress.log(f"waiting {settle_s:g} s, until the replicas can be promoted")
             self.monitor.wait(lambda _: False, settle_s)
 
-    def claims_convergence(self) -> bool:
-        claims = self.system.profile().claims
-        return not any(claim.promise == "convergence" and claim.kind == "reported" for claim in claims)
+    def enforces_convergence(self) -> bool:
+        guarantees = self.system.profile().guarantees
+        return not any(spec.guarantee == "convergence" and spec.kind == "reported" for spec in guarantees)
 
     def prepare(self) -> bool:
         """Run the system's `prepare` command, if it has one.  Returns whether it has.  Raises HostError."""
@@ -889,7 +889,7 @@ class Phases:
             restarts=self.monitor.processes.restarts,
             wait=lambda condition, seconds: self.monitor.wait(lambda _: condition(), seconds),
         )
-        record, appends = self.recorder.append_client, "linearizable" in self.run_op.claimed
+        record, appends = self.recorder.append_client, "linearizable" in self.run_op.enforced_opt_ins
         return RegisterWorkload(
             [host for host in self.names if host not in clients.without],
             clients.sessions,
@@ -963,7 +963,7 @@ class Phases:
         if not reason:
             self.progress.log("reading everything back from every server")
             ruined = [host for host in self.deployment.intake.changed_data if self.monitor.processes.all_exited([host])]
-            collect_s, proof_s = self.plan.time.collect_s, PAST_BOUND * catch_up.bound_ns(self.run_op) / 1e9
+            collect_s, proof_s = self.plan.time.collect_s, PAST_DEADLINE * catch_up.deadline_ns(self.run_op) / 1e9
             reading_s = min(collect_s, max(collect_s / 2, proof_s))
             for host, problem in workload.final(reading_s, ruined).items():
                 self.progress.log(f"no final read of {host}: {problem}")
@@ -989,12 +989,18 @@ def _needed_capabilities(
     capabilities: run_schedule.Capabilities, plan: Plan, system: System, schedule: Schedule
 ) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, less those that this schedule does not use: no server has to be set up for them."""
-    kinds, needed = {KINDS[fault.kind] for fault in schedule.faults}, {}
-    kinds |= {KINDS[latency.KIND]} if plan.nemesis.latency_s else set()
+    fault_types, needed = {FAULT_TYPES[fault.type] for fault in schedule.faults}, {}
+    fault_types |= {FAULT_TYPES[latency.FAULT_TYPE]} if plan.nemesis.latency_s else set()
     roles = roles_of(plan, system)
-    spared = {kind: set(roles.services) - schedule.hosts_exposed(kind.name, roles) for kind in kinds}
+    spared = {
+        fault_type: set(roles.services) - schedule.hosts_exposed(fault_type.name, roles) for fault_type in fault_types
+    }
     for host, of_host in capabilities.items():
-        used = {backend.name for kind in kinds if host not in spared[kind] and (backend := kind.backend_on(of_host))}
+        used = {
+            backend.name
+            for fault_type in fault_types
+            if host not in spared[fault_type] and (backend := fault_type.backend_on(of_host))
+        }
         unused = {name: reason or "no fault of this run needs it" for name, reason in of_host.items()}
         needed[host] = unused | dict.fromkeys(used, "")
     return needed

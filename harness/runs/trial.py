@@ -60,8 +60,10 @@ class TrialRun:
         return self._trial.leaders()[-1]
 
     def _fault(self, action: Literal["kill", "isolate"], member: str) -> None:
-        kind, shape = ("kill", "") if action == "kill" else ("partition", "isolate")
-        fault = faults.Fault(f"f{len(self._trial.steps)}", kind, 0.0, targets=target_lists.name_of(member), shape=shape)
+        fault_type, shape = ("kill", "") if action == "kill" else ("partition", "isolate")
+        fault = faults.Fault(
+            f"f{len(self._trial.steps)}", fault_type, 0.0, targets=target_lists.name_of(member), shape=shape
+        )
         resolved, led = faults.resolve(fault, ClusterView(tuple(self._trial.members)), 0), member == self._leader()
         self._send(resolved.requests(self._cluster.addresses))
         self._trial.begin(step := Step(action, member))

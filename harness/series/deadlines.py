@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from onethrone.checker.facts.names import allowance_ns
+from onethrone.checker.facts.dns import allowance_ns
 from onethrone.checker.schema import BOOT_S
-from onethrone.checker.watch import PAST_BOUND, longest_wait_ns
+from onethrone.checker.watch import PAST_DEADLINE, longest_wait_ns
 from onethrone.harness.plan.options import START_S
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_of
@@ -31,7 +31,7 @@ class RunDeadlines(NamedTuple):
     """To create, inspect and connect the hosts."""
     slack_s: float
     """Added to the planned length of each phase."""
-    judge_s: float
+    check_s: float
     end_s: float
     """From SIGTERM to SIGKILL."""
 
@@ -60,7 +60,7 @@ class PhaseTimer:
             (b"", 2 * time.request_s + deadlines.slack_s, _BOOT),
             (phase % b"calm", length_s + deadlines.slack_s, _SCHEDULE),
             (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
-            (b'"f":"end","value":', deadlines.judge_s, "judging"),
+            (b'"f":"end","value":', deadlines.check_s, "checking"),
         ]
         allow(deadlines.hosts_s, "creating and connecting the hosts")
 
@@ -112,7 +112,9 @@ def _longest_hold_s(history: Path) -> float:
     if (run := run_of(history)) is None:
         return 0.0
     hold_s = allowance_ns(None, run.lookup_times) / 1e9
-    hold_s += 2 * PAST_BOUND * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
-    if run.fast_bounds is None:
+    hold_s += 2 * PAST_DEADLINE * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
+    if run.fast_deadlines is None:
         return hold_s
-    return hold_s + longest_wait_ns(run) / 1e9 + (3 * PAST_BOUND * run.lease.takeover_s if run.lease else 0.0)
+    return (
+        hold_s + longest_wait_ns(run) / 1e9 + (3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0)
+    )

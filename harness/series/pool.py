@@ -49,7 +49,7 @@ LAB_BYTES = 1 << 30
 """Memory that is assumed for a lab that has not booted yet: five JVMs fit."""
 BOOT_S = 5.0
 """Seconds after which a lab's memory is in use."""
-STARVED_REASONS = frozenset({"starved", "clock-error", "in-doubt"})
+STARVED_REASONS = frozenset({"starved", "clock-error", "uncertain"})
 _CGROUP = Path("/sys/fs/cgroup")
 
 

@@ -8,12 +8,12 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.failovers import NO_BOUND, NO_FAILOVER
+from onethrone.checker.failovers import NO_DEADLINE, NO_FAILOVER
 from onethrone.checker.results import NOT_TESTED
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.series import pool
 
-Outcome = Literal["broken", "held", "unknown"]
+Outcome = Literal["violated", "held", "unknown"]
 TOO_GENTLE = ("no-long-fault", "lead-never-moved")
 """Reasons which say that a schedule put a lease to little test."""
 
@@ -31,12 +31,12 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     program: str = ""
     """A digest of what it tested.  Like `schedule`, it is empty if the run was recorded only on resuming."""
     summary: str = ""
-    broken: tuple[str, ...] = ()
+    violated: tuple[str, ...] = ()
     held: tuple[str, ...] = ()
     """The promises that it broke, and those that it showed to hold (`outcome_of`)."""
     codes: tuple[str, ...] = ()
     """The codes of its violations."""
-    damage: str = ""
+    impact: str = ""
     """The worst that happened in it, as a sentence."""
     has_faults: bool = False
     """Whether any fault was verified."""
@@ -55,12 +55,12 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return cls(
             run,
             summary=verdict.summary,
-            broken=tuple(verdict.broken),
+            violated=tuple(verdict.violated),
             held=tuple(result.name for result in verdict.results if outcome_of(verdict, result.name) == "held"),
             codes=tuple(dict.fromkeys(violation.code for violation in verdict.violations)),
-            damage=next((damage.text for damage in verdict.damage), ""),
+            impact=next((impact.text for impact in verdict.impact), ""),
             has_faults=bool(verdict.counts.get("faults_verified")),
-            starved=pool.starved({reason.code for reason in verdict.unknown}),
+            starved=pool.starved({reason.code for reason in verdict.inconclusive}),
         )
 
     @property
@@ -73,28 +73,30 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         """The failure with its remedy, as `onethrone run` prints it; empty if there was none."""
         return "\n  ".join(filter(None, [self.failure, self.remedy]))
 
-    def outcome(self, promise: str) -> Outcome:
+    def outcome(self, guarantee: str) -> Outcome:
         """What it shows about one promise."""
-        if promise in self.broken:
-            return "broken"
-        return "held" if promise in self.held and not self.starved else "unknown"
+        if guarantee in self.violated:
+            return "violated"
+        return "held" if guarantee in self.held and not self.starved else "unknown"
 
 
-def outcome_of(verdict: Verdict, promise: str) -> Outcome:
+def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
     """What a run shows about one promise.  Doubts about other promises do not matter.
 
     Nor does it matter that the faults were too gentle to test a lease, if all of them took effect.  The question is
     whether this schedule breaks the promise, and a correct candidate may well keep its lease through it.
     """
-    if promise in verdict.broken:
-        return "broken"
-    general = {reason.code for reason in verdict.unknown if reason.promise is None} - {NO_FAILOVER, NO_BOUND}
-    result = next((result for result in verdict.results if result.name == promise and result.judged), None)
+    if guarantee in verdict.violated:
+        return "violated"
+    general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None} - {NO_FAILOVER, NO_DEADLINE}
+    result = next((result for result in verdict.results if result.name == guarantee and result.checked), None)
     if result is None:
         return "unknown"
-    of_lease = catalog.election_of([promise]) == THROUGH_LEASE
+    of_lease = catalog.election_of([guarantee]) == THROUGH_LEASE
     if of_lease and verdict.counts["faults"] == verdict.counts["faults_verified"]:
         return (
-            "unknown" if (general | {reason.code for reason in result.unknown}) - {*TOO_GENTLE, NOT_TESTED} else "held"
+            "unknown"
+            if (general | {reason.code for reason in result.inconclusive}) - {*TOO_GENTLE, NOT_TESTED}
+            else "held"
         )
     return "held" if result.valid is True and not general else "unknown"

@@ -39,6 +39,7 @@ from typing import NamedTuple, Self
 import msgspec
 from msgspec.structs import replace
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, HistoryError, describe_json_error
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness import HarnessError, UsageError
@@ -51,7 +52,7 @@ from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.verdict_file import recheck
-from onethrone.harness.runs.judging import write_verdict
+from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.scheduling.run_schedule import load_schedule
 from onethrone.harness.series import journal
 from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
@@ -59,10 +60,11 @@ from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.pool import Pool
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.record import RUN_PATH, RunRecord
+from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.schedule import Schedule
 
 JOURNAL, RUNS, RUNNING, PAGE = "tried.jsonl", "runs", ".running", "report.html"
-DEADLINES = RunDeadlines(length_s=0.0, hosts_s=3600.0, slack_s=1800.0, judge_s=3600.0, end_s=300.0)
+DEADLINES = RunDeadlines(length_s=0.0, hosts_s=3600.0, slack_s=1800.0, check_s=3600.0, end_s=300.0)
 """A last resort, since a run bounds its own waits.  The first run may have to build an image, or a release."""
 _INCOMPLETE = ("cut-off", "ended-early")
 """The codes of the reasons which say that a history ends before its schedule."""
@@ -273,7 +275,7 @@ class Series:
                 continue
             with contextlib.suppress(HistoryError, InvalidValue):  # it ended before its history began
                 verdict = recheck(path) if folder.verdict.exists() else write_verdict(folder, Progress(quiet=True))
-                incomplete = any(reason.code in _INCOMPLETE for reason in verdict.unknown)
+                incomplete = any(reason.code in _INCOMPLETE for reason in verdict.inconclusive)
                 self._record(replace(RunRecord.of(run, verdict), interrupted=incomplete))
 
 
@@ -294,12 +296,14 @@ def resumable(
 
 def with_schedule(plan: Plan, file: str) -> Plan:
     """The plan that runs all faults of this schedule file."""
-    return plan.replace(nemesis=replace(plan.nemesis, schedule=file, kinds=()))
+    return plan.replace(nemesis=replace(plan.nemesis, schedule=file, faults=()))
 
 
 def program_of(plan: Plan) -> str:
     """The value of `RunRecord.program` for a run of this plan."""
-    tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, plan.bounds)
+    # One table for both, so that the hash is the same as in the records of earlier releases.
+    thresholds = msgspec.structs.asdict(plan.deadlines) | msgspec.structs.asdict(plan.limits)
+    tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, thresholds)
     custom = () if plan.workload.is_default else (plan.workload.client,)
     fast = (plan.time.speedup,) if plan.time.speedup > 1 else ()
     return hashlib.sha256(msgspec.json.encode(tested + custom + fast)).hexdigest()[:16]
@@ -309,7 +313,7 @@ def _length_s(plan: Plan) -> float:
     """The length of the plan's schedule, with the longest wait that the plan itself asks for."""
     schedule, _ = load_schedule(plan)
     length_s = time_limit_s(plan, system_of(plan)) if schedule is None else schedule.expected_s
-    return length_s + (plan.nemesis.settle_s or 0.0) + plan.bounds.convergence_s
+    return length_s + (plan.nemesis.settle_s or 0.0) + plan.deadlines.convergence_s
 
 
 @contextlib.contextmanager
@@ -340,9 +344,18 @@ def _repair_of(ended: Ended) -> str:
     return ended.outcome.repair if isinstance(ended.outcome, RunRecord) else ""
 
 
+def _with_current_schedule(record: RunRecord) -> RunRecord:
+    """A search finds the runs of a schedule by its text, so a text of release 0.5 has to be written again."""
+    with contextlib.suppress(schedules.ScheduleError, _old_files.BothNames):
+        if record.schedule and _old_files.upgrade(schedules.decode(record.schedule, JOURNAL), "schedule"):
+            return replace(record, schedule=schedules.parse(record.schedule).to_json())
+    return record
+
+
 def _read(file: Path, noun: str) -> list[RunRecord]:
     """Raises OSError, and UsageError if the journal is damaged."""
     try:
-        return [msgspec.json.decode(line, type=RunRecord) for line in journal.lines(file)]
+        lines = (_old_files.upgrade_saved(line, JOURNAL) for line in journal.lines(file))
+        return [_with_current_schedule(msgspec.json.decode(line, type=RunRecord)) for line in lines]
     except JSON_ERRORS as error:
         raise UsageError(f"{file}: it is damaged, so start a new {noun}: {describe_json_error(error)}") from None

@@ -135,7 +135,7 @@ class Site:
     def _live_run(self, _: str) -> BaseResponse:
         folder = self.tree.find(_encoded_path().removesuffix("/"))
         row, url_path = self.catalog.row(folder), self.tree.url_path(folder)
-        if row is not None and row.judged and folder not in self._live_runs:
+        if row is not None and row.has_verdict and folder not in self._live_runs:
             return redirect(f"/r/{url_path}/")  # it finished before anybody watched it
         run = self._live_runs.watch(folder)
         with run.lock:

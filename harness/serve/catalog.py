@@ -25,11 +25,13 @@ from typing import Any
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness.common.toml import DOTS_MAX
 from onethrone.harness.experiments.bisect.bisection import Bisection
 from onethrone.harness.experiments.failover.metrics import decode as decode_failover
 from onethrone.harness.experiments.failover.report import headline
+from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
 from onethrone.harness.serve.tree import NotFound, Tree
 
 DEPTH_MAX = 8
@@ -62,7 +64,7 @@ _SERIES = {
 }
 """The kind of series by the file that marks its folder."""
 
-VERDICTS: dict[object, str] = {True: "valid", False: "invalid", "unknown": "unknown"}
+VERDICTS: dict[object, str] = {True: "passed", False: "failed", "unknown": "inconclusive"}
 
 
 @dataclass(frozen=True)
@@ -76,7 +78,7 @@ class CatalogRow:
     kind: str
     """ "run", "simulated", "shrunk", or a kind of series (a value of `_SERIES`)."""
     verdict: str
-    """ "valid", "invalid", "unknown", "running", or "none"."""
+    """ "passed", "failed", "inconclusive", "running", or "none"."""
     when: float
     """Seconds since 1970."""
     name: str = ""
@@ -93,14 +95,14 @@ class CatalogRow:
     first: str = ""
     """The message of the first violation."""
     first_s: float | None = None
-    damage: str = ""
+    impact: str = ""
     """The worst of what it broke, in plain words."""
     report: str = ""
     """The path of its page, from its folder; empty if it has none."""
     search_text: str = field(default="", repr=False)
 
     @property
-    def judged(self) -> bool:
+    def has_verdict(self) -> bool:
         """It has a verdict, or it is a series (whose runs are judged)."""
         return self.kind not in _RUNS or self.verdict not in ("running", "none")
 
@@ -116,13 +118,13 @@ class _Violation(msgspec.Struct):
 
 class _Result(msgspec.Struct):
     valid: bool | str = "unknown"
-    judged: bool = True
+    checked: bool = True
     violations: list[_Violation] = []
     more_violations: int = 0
     stats: dict[str, Any] = {}
 
 
-class _Damage(msgspec.Struct):
+class _Impact(msgspec.Struct):
     text: str = ""
 
 
@@ -134,7 +136,7 @@ class _Results(msgspec.Struct):
     run: dict[str, Any] = {}
     counts: dict[str, Any] = {}
     results: dict[str, _Result] = {}
-    damage: list[_Damage] = []
+    impact: list[_Impact] = []
 
 
 class _Summary(msgspec.Struct):
@@ -208,7 +210,7 @@ class Catalog:
             current = self._tree.url_path(self._tree.real(self._tree.root / "current"))
         except NotFound:
             current = ""
-        rows = [row for row in self.rows() if row.verdict == "running" or (row.path == current and not row.judged)]
+        rows = [row for row in self.rows() if row.verdict == "running" or (row.path == current and not row.has_verdict)]
         return sorted(rows, key=lambda row: (row.path != current, -row.when, row.path))
 
     def _scan(self) -> None:
@@ -302,10 +304,11 @@ def _mark_running(cached: _CachedFolder, path: str, now: float) -> CatalogRow:
 
 
 def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
+    is_shrunk = not names.isdisjoint(EXPLANATION_NAMES)
     fields: dict[str, Any] = {
         "path": tree.url_path(folder),
         "location": "/".join(folder.relative_to(tree.root).parts),
-        "kind": "shrunk" if "story.txt" in names else "simulated" if "simulated.json" in names else "run",
+        "kind": "shrunk" if is_shrunk else "simulated" if "simulated.json" in names else "run",
         "name": _name(folder.relative_to(tree.root).parts),
         "when": _started_at(folder),
         "verdict": "none",
@@ -328,7 +331,7 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
         fields["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
     texts = (
         fields.get(name)
-        for name in ("location", "kind", "verdict", "name", "system", "release", "bug", "sentence", "first", "damage")
+        for name in ("location", "kind", "verdict", "name", "system", "release", "bug", "sentence", "first", "impact")
     )
     search_text = " ".join(filter(None, texts)) + (f" seed {fields['seed']}" if fields.get("seed") else "")
     return CatalogRow(**fields, search_text=search_text.casefold())
@@ -376,9 +379,9 @@ def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
 
 
 def _of_results(text: bytes) -> dict[str, Any]:
-    results = _results.decode(text)
-    broken = [result for result in results.results.values() if result.judged and result.valid is False]
-    violations = [violation for result in broken for violation in result.violations]
+    results = _results.decode(_old_files.upgrade_saved(text, "results.json"))
+    violated = [result for result in results.results.values() if result.checked and result.valid is False]
+    violations = [violation for result in violated for violation in result.violations]
     first = min(violations, key=lambda violation: violation.time, default=None)
     unique, exclusive = (results.results.get(name) for name in ("unique-leader", "mutual-exclusion"))
     elections = unique.stats.get("epochs") if unique else exclusive.stats.get("tenures") if exclusive else None
@@ -386,13 +389,13 @@ def _of_results(text: bytes) -> dict[str, Any]:
     numbers = verified.values() if isinstance(verified, dict) else ()
     named = {name: _text(results.run.get(name)) for name in ("system", "seed") if results.run.get(name) is not None}
     return named | {
-        "verdict": VERDICTS.get(results.valid, "unknown"),
+        "verdict": VERDICTS.get(results.valid, "inconclusive"),
         "sentence": results.summary,
         "length_s": _number(results.run.get("length_s")),
         "faults": sum(n for n in numbers if isinstance(n, int)) if verified is not None else None,
         "epochs": _count(elections),
-        "violations": sum(len(result.violations) + result.more_violations for result in broken),
-        "damage": " ".join(damage.text for damage in results.damage[:2]),
+        "violations": sum(len(result.violations) + result.more_violations for result in violated),
+        "impact": " ".join(impact.text for impact in results.impact[:2]),
         "first": first.message if first else "",
         "first_s": first.time / 1e9 if first else None,
     }
@@ -402,17 +405,21 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
     """The verdict is the one that the command's exit code gives; a series that is not finished has none."""
     if kind == "failover":
         measured = decode_failover(text)
-        verdict = "none" if measured.remaining and not measured.broken else VERDICTS[measured.valid]
+        verdict = "none" if measured.remaining and not measured.violated else VERDICTS[measured.valid]
         return {"verdict": verdict, "sentence": headline(measured), "system": _text(", ".join(measured.systems))}
     if kind == "bisect":
-        bisection = msgspec.json.decode(text, type=Bisection)
+        bisection = msgspec.json.decode(_old_files.upgrade_saved(text, "bisect.json"), type=Bisection)
         answer, system = bisection.answer(), _text(bisection.system)
         if bisection.next() is not None:
             return {"sentence": "It is not finished.", "system": system}
-        return {"verdict": "valid" if answer.release else "unknown", "sentence": answer.sentence, "system": system}
+        return {
+            "verdict": "passed" if answer.release else "inconclusive",
+            "sentence": answer.sentence,
+            "system": system,
+        }
     summary = _summary.decode(text)
     return {
-        "verdict": VERDICTS.get(summary.valid, "unknown"),
+        "verdict": VERDICTS.get(summary.valid, "inconclusive"),
         "sentence": summary.summary,
     } | (_of_campaign(text) if kind == "campaign" else {})
 
@@ -451,7 +458,7 @@ def _count(value: object) -> int | None:
 # ---- queries -------------------------------------------------------------------------------------------------------
 
 SORTS: dict[str, Callable[[CatalogRow], Any]] = {
-    "verdict": lambda row: ("invalid", "running", "none", "unknown", "valid").index(row.verdict),
+    "verdict": lambda row: ("failed", "running", "none", "inconclusive", "passed").index(row.verdict),
     "when": lambda row: row.when,
     "name": lambda row: row.location,
     "system": lambda row: row.system or None,

@@ -196,7 +196,7 @@ def live(path: str, row: CatalogRow | None, run: LiveRun, others: list[CatalogRo
         window_s=window // 10**9,
         events=list(scene.events)[: -EVENTS_SHOWN - 1 : -1],
         others=others[:OTHERS_SHOWN],
-        over=row is not None and row.judged,
+        over=row is not None and row.has_verdict,
     )
 
 
@@ -228,7 +228,7 @@ def _position(start: int, end: int, now: int, window: int) -> tuple[float, float
 
 def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
     """Kind, class of the epoch's colour, and what a tooltip says."""
-    if kind == "acting":
+    if kind == "working":
         return "leading", "e0", kind if epoch is None else f"acting, token {epoch}"
     if epoch is None:
         return kind, "", kind

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN
@@ -25,7 +26,7 @@ BARS_MIN = 14
 class _FailureGroup(msgspec.Struct):
     """A distinct failure, identified by all of these fields."""
 
-    promise: str = ""
+    guarantee: str = ""
     code: str = ""
     system: str = ""
     bug: str = ""
@@ -42,7 +43,7 @@ class _System(msgspec.Struct):
     backend: str = "hosts"
     """Version 0.4 also had rows of simulated runs."""
     runs: Amount = 0
-    invalid: Amount = 0
+    failed: Amount = 0
     without_leader: _WithoutLeader | None = None
 
     @property
@@ -124,7 +125,7 @@ def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecutio
     for row in rows:
         try:
             with tree.open(tree.find(f"{row.path}/summary.json")) as file:
-                summary = _decoder.decode(file.read(FILE_MAX))
+                summary = _decoder.decode(_old_files.upgrade_saved(file.read(FILE_MAX), "summary.json"))
         except (NotFound, OSError, *JSON_ERRORS):
             continue
         before = {msgspec.structs.astuple(group) for group in executions[-1].summary.groups} if executions else None
@@ -142,7 +143,7 @@ def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
     dates = [execution.row.date for execution in executions]
     for key, latest in list(by_key[-1].items())[:SYSTEMS_MAX]:
         systems, name = [each.get(key) for each in by_key], latest.system
-        failed = [100 * system.invalid / system.runs if system and system.runs else None for system in systems]
+        failed = [100 * system.failed / system.runs if system and system.runs else None for system in systems]
         if any(failed):
             yield _trend(dates, "failures", f"{name}: runs that failed", "%", failed)
         if any(medians := [system.median_ms if system else None for system in systems]):

@@ -1,6 +1,6 @@
 """A failing case as a file: everything that its run is a function of, in JSON that a person can read.
 
-    {"bug": "half-quorum", "promise": "evidence", "seed": 3, "servers": 3, "settings": {...}, "parameters": {...},
+    {"bug": "half-quorum", "guarantee": "evidence", "seed": 3, "servers": 3, "settings": {...}, "parameters": {...},
      "schedule": {"schema": 1, ..., "faults": [
       {"id": "f4", ...}
      ]}}
@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
@@ -30,7 +31,7 @@ class SavedCase(msgspec.Struct, frozen=True):
     """One failing case.  `servers` counts observers, too."""
 
     bug: str
-    promise: str
+    guarantee: str
     seed: int
     servers: int
     settings: SimulatorSettings
@@ -51,7 +52,7 @@ class SavedCase(msgspec.Struct, frozen=True):
 
     def to_json(self) -> str:
         head: dict[str, Any] = {
-            name: getattr(self, name) for name in ("bug", "promise", "seed", "servers") if name != "bug" or self.bug
+            name: getattr(self, name) for name in ("bug", "guarantee", "seed", "servers") if name != "bug" or self.bug
         }
         head |= {"settings": _non_defaults(self.settings), "parameters": _non_defaults(self.parameters)}
         return f'{json.dumps(head)[:-1]},\n "schedule": {self.schedule.to_json().strip()}}}\n'
@@ -72,17 +73,20 @@ def parse(text: str | bytes, where: str = "case") -> SavedCase:
         document = json.loads(text)
         if not isinstance(document, dict):
             raise UsageError(f"{where}: this is not a JSON object")
+        _old_files.upgrade(document, "case")
         schedule = parse_schedule(json.dumps(document.get("schedule")), f"{where}: schedule")
         fields = {"bug": "", **document, "schedule": _NO_FAULTS}
         case = msgspec.convert(fields, SavedCase, str_keys=True)
         return msgspec.structs.replace(case, schedule=schedule)
+    except _old_files.BothNames as error:
+        raise UsageError(f"{where}: {error}") from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     except JSON_ERRORS as error:
         raise UsageError(f"{where}: {describe_json_error(error)}") from None
 
 
-_NO_FAULTS = msgspec.to_builtins(Schedule.storm_only(servers=1))
+_NO_FAULTS = msgspec.to_builtins(Schedule.fault_phase_only(servers=1))
 
 
 def load(path: Path) -> SavedCase:

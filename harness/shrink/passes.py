@@ -14,8 +14,8 @@ import msgspec
 
 from onethrone.harness.shrink.search import SIMPLE_SHAPES, SIMPLE_TARGETS, Search, non_default, rank
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.faults import KINDS, Fault
-from onethrone.nemesis.possible_changes import impossible, voters_to_keep
+from onethrone.nemesis.faults import FAULT_TYPES, Fault
+from onethrone.nemesis.membership_validation import impossible, voters_to_keep
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.targets import REPORTER
 from onethrone.nemesis.timeline import timed
@@ -43,7 +43,7 @@ def replaced(schedule: Schedule, **fields: object) -> Schedule | None:
         new = parse(msgspec.structs.replace(schedule, waited_s={}, **fields).to_json())
     except ScheduleError:
         return None
-    if not any(KINDS[fault.kind].changes_members for fault in schedule.faults):
+    if not any(FAULT_TYPES[fault.type].changes_members for fault in schedule.faults):
         return new
     lost = impossible(new.faults, new.servers, voters_min=voters_to_keep(schedule.faults, schedule.servers))
     return None if lost.keys() - impossible(schedule.faults, schedule.servers).keys() else new
@@ -96,7 +96,7 @@ def fewer_faults(search: Search) -> None:
         )
         for guess in (frozenset(), *guesses)
     ])  # fmt: skip
-    _storm_ends_with_its_faults(search)
+    _end_fault_phase_after_last_fault(search)
     parts = 1
     while search.best.faults:
         faults = search.best.faults
@@ -117,7 +117,7 @@ def fewer_faults(search: Search) -> None:
             parts = min(len(faults), 2 * parts)
 
 
-def _storm_ends_with_its_faults(search: Search) -> None:
+def _end_fault_phase_after_last_fault(search: Search) -> None:
     """Cut the storm off after its last fault, so that later runs are faster."""
     schedule = search.best.schedule
     ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
@@ -151,7 +151,7 @@ def _default_parameters(search: Search) -> None:
 def simpler_faults(search: Search) -> None:
     """Try simpler kinds, shapes, targets and triggers, and an end for permanent faults."""
     for id_ in _ids(search):
-        for simpler in (kinds, shapes, targets, ends, triggers):
+        for simpler in (fault_types, shapes, targets, ends, triggers):
             _try_steps(search, simpler(search.best.schedule, id_))
 
 
@@ -243,16 +243,22 @@ def _lower(
 # ---- simpler faults --------------------------------------------------------------------------------------------------
 
 
-def kinds(schedule: Schedule, id_: str) -> Steps:
+def fault_types(schedule: Schedule, id_: str) -> Steps:
     """Simpler kinds, of those that need no parameters; a fault that had no targets or shape gets the simplest."""
     old = fault_by_id(schedule, id_)
-    simpler = [kind for kind in KINDS.values() if kind.simplicity < KINDS[old.kind].simplicity]
-    for kind in () if KINDS[old.kind].changes_members else sorted(simpler, key=lambda kind: kind.simplicity):
-        if all(param.optional for param in kind.params.values()):
-            shape = (old.shape or "isolate") if kind.shaped else ""
+    simpler = [
+        fault_type for fault_type in FAULT_TYPES.values() if fault_type.simplicity < FAULT_TYPES[old.type].simplicity
+    ]
+    for fault_type in (
+        () if FAULT_TYPES[old.type].changes_members else sorted(simpler, key=lambda fault_type: fault_type.simplicity)
+    ):
+        if all(param.optional for param in fault_type.params.values()):
+            shape = (old.shape or "isolate") if fault_type.shaped else ""
             targets_ = old.targets or "leader"
-            simpler_schedule = _with_fault(schedule, old, kind=kind.name, params={}, shape=shape, targets=targets_)
-            yield simpler_schedule, f"{id_} is a {kind.name}"
+            simpler_schedule = _with_fault(
+                schedule, old, type=fault_type.name, params={}, shape=shape, targets=targets_
+            )
+            yield simpler_schedule, f"{id_} is a {fault_type.name}"
 
 
 def shapes(schedule: Schedule, id_: str) -> Steps:
@@ -288,7 +294,7 @@ def triggers(schedule: Schedule, id_: str) -> Steps:
 def ends(schedule: Schedule, id_: str) -> Steps:
     """Give a permanent fault an end."""
     old = fault_by_id(schedule, id_)
-    if old.for_s is None and not KINDS[old.kind].changes_members and schedule.majority_at_s > old.at_s:
+    if old.for_s is None and not FAULT_TYPES[old.type].changes_members and schedule.majority_at_s > old.at_s:
         for_s = round(schedule.majority_at_s - old.at_s, 3)
         yield _with_fault(schedule, old, for_s=for_s), f"{id_} is over when the storm is"
 
@@ -301,7 +307,7 @@ def params(schedule: Schedule, id_: str, name: str) -> Steps:
         _with_fault(schedule, old, params={n: v for n, v in old.params.items() if n != name}),
         f"{id_} has no {name}",
     )
-    if isinstance(value, int | float) and not KINDS[old.kind].params[name].whole:
+    if isinstance(value, int | float) and not FAULT_TYPES[old.type].params[name].whole:
         for digits in (1, 2):
             rounded = type(value)(float(f"{value:.{digits}g}"))
             yield _with_fault(schedule, old, params={**old.params, name: rounded}), f"{id_} has {name} {rounded:g}"

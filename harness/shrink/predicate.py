@@ -45,7 +45,7 @@ class CaseInputs(NamedTuple):
 
 class CaseResult(NamedTuple):
     valid: Valid
-    broken: list[str]
+    violated: list[str]
     """The broken promises, the earliest violation first."""
     vacuous: bool
     """Whether the verdict is unknown only because no fault happened."""
@@ -68,7 +68,7 @@ def run_case(run: CaseInputs) -> CaseResult:
     )
     first: dict[str, Violation] = {}
     for violation in result.verdict.violations:
-        first.setdefault(violation.promise, violation)
+        first.setdefault(violation.guarantee, violation)
     vacuous = result.valid == "unknown" and result.verdict.lacks_only_faults
     return CaseResult(
         result.valid,
@@ -98,7 +98,7 @@ class FailurePredicate:
 
     def __init__(
         self,
-        promise: str,
+        guarantee: str,
         bug: str,
         settings: SimulatorSettings,
         *,
@@ -106,7 +106,7 @@ class FailurePredicate:
         budget_s: float = math.inf,
         jobs: int = 1,
     ) -> None:
-        self.promise = promise
+        self.guarantee = guarantee
         self.code = ""
         """The code that the violation must have; "" for any."""
         self.bug = bug
@@ -138,7 +138,7 @@ class FailurePredicate:
     def fails(self, case: Case, seed: int) -> bool:
         """Whether the case fails with this seed. Raises BudgetSpent."""
         result = self._run(case, seed, self.bug)
-        same = self.code in result.codes if self.code else self.promise in result.broken
+        same = self.code in result.codes if self.code else self.guarantee in result.violated
         return same and self.passes_without_bug(case, seed)
 
     def passes_without_bug(self, case: Case, seed: int) -> bool:
@@ -146,7 +146,7 @@ class FailurePredicate:
         if self.baseline is None:
             return True
         result = self._run(case, seed, "")
-        return not result.broken and (self.baseline == "unknown" or result.valid is True or result.vacuous)
+        return not result.violated and (self.baseline == "unknown" or result.valid is True or result.vacuous)
 
     def outcome(self, case: Case, seed: int) -> CaseResult:
         """The result of the case with this seed."""

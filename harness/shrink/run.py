@@ -2,8 +2,8 @@
 
 A simulated run is repeated with its own seed.  A run on hosts records only its schedule, so `shrink` first searches for
 a seed with which that schedule breaks the same promise.  It then searches for smaller cases (`harness.shrink.search`)
-until none fails, the budget is spent, or it is interrupted.  The result is an ordinary run folder, plus `story.txt` and
-a pytest file.
+until none fails, the budget is spent, or it is interrupted.  The result is an ordinary run folder, plus
+`explanation.txt` and a pytest file.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.plan.generator import recovery_phase_s
+from onethrone.harness.plan.generated_schedule import recovery_phase_s
 from onethrone.harness.report import report_run
-from onethrone.harness.report.story import story_of
+from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.shrink_file import EXPLANATION
 from onethrone.harness.shrink import passes, test_template
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
-from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.parameters import generate_parameters
 from onethrone.harness.simulator.run import run_value
-from onethrone.harness.simulator.source_run import SourceRun, broken_promises, load_source_run
+from onethrone.harness.simulator.source_run import SourceRun, load_source_run, violated_guarantees
 from onethrone.node import bugs
 
-STORY = "story.txt"
 SEEDS_MAX = 500
 """Maximum number of seeds to search for one that breaks the promise, using at most half of the budget."""
 
@@ -46,7 +46,7 @@ class ShrinkResult(NamedTuple):
 
     folder: Path
     """An ordinary run folder, plus the story and the test."""
-    promise: str
+    guarantee: str
     seed: int
     servers: int
     faults: int
@@ -54,7 +54,7 @@ class ShrinkResult(NamedTuple):
     runs: int
     """Number of simulated runs that the search took."""
     took_s: float
-    story: str
+    explanation: str
     test: Path
     interrupted: bool
     complete: bool
@@ -70,7 +70,7 @@ def shrink(
     jobs: int = 1,
     log: Callable[[str], None],
     update: Callable[[str], None] = lambda text: None,
-    promise: str = "",
+    guarantee: str = "",
     bug: str | None = None,
 ) -> ShrinkResult:
     """Find the smallest case that breaks the same promise as a run, and save it. On Ctrl-C, save the best so far.
@@ -83,7 +83,7 @@ def shrink(
         jobs: Number of processes.
         log: Receives a line for each improvement.
         update: Receives the state of the search after each run.
-        promise: The promise to keep broken. Default: the planted bug's, or that of the first violation.
+        guarantee: The promise to keep broken. Default: the planted bug's, or that of the first violation.
         bug: The planted bug ("" for none). Default: the run's.
 
     Raises:
@@ -95,22 +95,22 @@ def shrink(
     source = load_source_run(run)
     if bug is not None:
         source = msgspec.structs.replace(source, bug=bug)
-    _check_source(source, run, promise)
+    _check_source(source, run, guarantee)
     with _empty_folder(out):
         case, predicate, search = smallest(
-            source, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log, update=update
+            source, guarantee, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log, update=update
         )
         narrative, test = write(case, out)
     return ShrinkResult(
         folder=out,
-        promise=case.promise,
+        guarantee=case.guarantee,
         seed=case.seed,
         servers=case.servers,
         faults=len(case.schedule.faults),
         faults_before=len(source.schedule.faults) if source.schedule else 0,
         runs=predicate.runs,
         took_s=round(time.monotonic() - started, 2),
-        story=narrative,
+        explanation=narrative,
         test=test,
         interrupted=search.interrupted,
         complete=search.complete,
@@ -119,7 +119,7 @@ def shrink(
 
 def smallest(
     source: SourceRun,
-    promise: str,
+    guarantee: str,
     run: Path = Path("the run"),
     *,
     budget_s: float = 600,
@@ -129,13 +129,15 @@ def smallest(
     update: Callable[[str], None] = lambda text: None,
 ) -> tuple[SavedCase, FailurePredicate, Search]:
     """Search for the smallest case of `source`, called `run` in errors. Also return the predicate and the search."""
-    predicate = FailurePredicate(promise, source.bug, source.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs)
+    predicate = FailurePredicate(
+        guarantee, source.bug, source.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs
+    )
     with contextlib.closing(predicate):
-        search = _run_search(_initial_case(source, run, promise, predicate, budget_s, log), predicate, log, update)
+        search = _run_search(_initial_case(source, run, guarantee, predicate, budget_s, log), predicate, log, update)
     best = search.best
     servers = best.schedule.servers + source.settings.observers
     case = SavedCase(
-        source.bug, predicate.promise, best.seeds[0], servers, source.settings, best.parameters, best.schedule
+        source.bug, predicate.guarantee, best.seeds[0], servers, source.settings, best.parameters, best.schedule
     )
     return case, predicate, search
 
@@ -144,13 +146,13 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
     """Save the case's run, story and test in the empty folder `out`. Return the story and the test's path."""
     try:
         result = case.run(save_to=out)
-        if case.promise not in result.broken:
-            raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
+        if case.guarantee not in result.violated:
+            raise HarnessError(f"{case.guarantee} did not break again: the simulator is not deterministic")
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
-            damage = (each.text for each in result.verdict.damage if catalog.promise_of(each.code) == case.promise)
-            narrative = f"{next(damage)} {story_of(result.ops, result.verdict, case.promise, is_shrunk=True)}"
-        (out / STORY).write_text(narrative + "\n", encoding="utf-8")
+            impact = (each.text for each in result.verdict.impact if catalog.guarantee_of(each.code) == case.guarantee)
+            narrative = f"{next(impact)} {explanation_of(result.ops, result.verdict, case.guarantee, is_shrunk=True)}"
+        (out / EXPLANATION).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
         test.write_text(test_template.render(case, narrative), encoding="utf-8")
     except OSError as error:
@@ -162,23 +164,23 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
 # ---- the initial case ------------------------------------------------------------------------------------------------
 
 
-def _check_source(source: SourceRun, run: Path, promise: str) -> None:
+def _check_source(source: SourceRun, run: Path, guarantee: str) -> None:
     """Raise UsageError if the run cannot be shrunk."""
     if source.bug and source.bug not in bugs.names():
         raise UsageError(f"{run}: there is no bug {source.bug!r}", remedy="docs/node/bugs.md lists all planted bugs.")
     results = run / "results.json"
-    judged = run.is_dir() and results.exists()
-    if judged and broken_promises(results) is None:
+    has_verdict = run.is_dir() and results.exists()
+    if has_verdict and violated_guarantees(results) is None:
         raise UsageError(
             "this is not a verdict, so what the run broke is not known",
             where=str(results),
             remedy="`onethrone check --json` of the run's history.jsonl prints the verdict again; "
             "without a results.json, shrink judges the run itself.",
         )
-    if judged and not source.broken:
+    if has_verdict and not source.violated:
         raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-    if promise and judged and not {*catalog.current_names([promise])} & {*source.broken}:
-        raise UsageError(f"{run}: this run did not break {promise}; it broke: {', '.join(source.broken)}")
+    if guarantee and has_verdict and not {*catalog.current_names([guarantee])} & {*source.violated}:
+        raise UsageError(f"{run}: this run did not break {guarantee}; it broke: {', '.join(source.violated)}")
 
 
 @contextlib.contextmanager
@@ -198,7 +200,12 @@ def _empty_folder(out: Path) -> Iterator[None]:
 
 
 def _initial_case(
-    source: SourceRun, run: Path, promise: str, predicate: FailurePredicate, budget_s: float, log: Callable[[str], None]
+    source: SourceRun,
+    run: Path,
+    guarantee: str,
+    predicate: FailurePredicate,
+    budget_s: float,
+    log: Callable[[str], None],
 ) -> Case:
     """Find a failing case to start from, and set the predicate's promise and baseline."""
     assert source.schedule is not None
@@ -206,18 +213,18 @@ def _initial_case(
     case = None
     try:
         if source.seed is not None:
-            case = Case(source.schedule, (source.seed,), source.parameters or draw_parameters(source.seed))
-            if not _breaks(case, source, promise, predicate):
-                if not source.broken:
+            case = Case(source.schedule, (source.seed,), source.parameters or generate_parameters(source.seed))
+            if not _violates(case, source, guarantee, predicate):
+                if not source.violated:
                     raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-                log(f"seed {source.seed} no longer breaks {source.broken[0]}")
+                log(f"seed {source.seed} no longer breaks {source.violated[0]}")
                 case = None
         if case is None:
-            case = _search_seeds(source, promise, predicate, started + budget_s / 2, log)
+            case = _search_seeds(source, guarantee, predicate, started + budget_s / 2, log)
     except BudgetSpent:
         case = None
     if case is None:
-        expected = promise or ", ".join(source.broken) or "any promise"
+        expected = guarantee or ", ".join(source.violated) or "any promise"
         raise NotReproduced(
             f"{run}: its {plural(len(source.schedule.faults), 'fault')} did not break {expected} in "
             f"{plural(predicate.runs, 'simulated run')}",
@@ -226,7 +233,7 @@ def _initial_case(
             "`onethrone run --schedule`.",
         )
     faults = plural(len(case.faults), "fault")
-    log(f"seed {case.seeds[0]} breaks {predicate.promise}: {faults}, {case.schedule.servers} voters")
+    log(f"seed {case.seeds[0]} breaks {predicate.guarantee}: {faults}, {case.schedule.servers} voters")
     if source.bug:
         with contextlib.suppress(BudgetSpent):  # the case fails all the same; the search ends before its first step
             predicate.baseline = predicate.verdict_without_bug(case, case.seeds[0])
@@ -236,44 +243,45 @@ def _initial_case(
     return case
 
 
-def _breaks(case: Case, source: SourceRun, promise: str, predicate: FailurePredicate) -> bool:
+def _violates(case: Case, source: SourceRun, guarantee: str, predicate: FailurePredicate) -> bool:
     """Whether the case breaks an expected promise. The first such promise becomes the predicate's."""
     result = predicate.outcome(case, case.seeds[0])
-    broken = result.broken
-    bug_promise = bugs.info(source.bug).promise if source.bug else ""
+    violated = result.violated
+    bug_guarantee = bugs.info(source.bug).guarantee if source.bug else ""
     expected = (
-        catalog.current_names([promise])
-        if promise
-        else [*({bug_promise} & {*(source.broken or broken)}), *(source.broken or broken)]
+        catalog.current_names([guarantee])
+        if guarantee
+        else [*({bug_guarantee} & {*(source.violated or violated)}), *(source.violated or violated)]
     )
-    predicate.promise = next((name for name in expected if name in broken), promise)
-    predicate.code = next((code for code in result.codes if catalog.promise_of(code) == predicate.promise), "")
-    return bool(predicate.promise) and predicate.promise in broken
+    predicate.guarantee = next((name for name in expected if name in violated), guarantee)
+    predicate.code = next((code for code in result.codes if catalog.guarantee_of(code) == predicate.guarantee), "")
+    return bool(predicate.guarantee) and predicate.guarantee in violated
 
 
 def _search_seeds(
-    source: SourceRun, promise: str, predicate: FailurePredicate, until: float, log: Callable[[str], None]
+    source: SourceRun, guarantee: str, predicate: FailurePredicate, until: float, log: Callable[[str], None]
 ) -> Case | None:
     assert source.schedule is not None
     faults = plural(len(source.schedule.faults), "fault breaks", "faults break")
-    log(f"searching for a seed with which its {faults} {promise or _or(source.broken)}")
+    log(f"searching for a seed with which its {faults} {guarantee or _or(source.violated)}")
     candidates = [
-        Case(source.schedule, (seed,), draw_parameters(seed)) for seed in range(min(SEEDS_MAX, predicate.runs_max // 2))
+        Case(source.schedule, (seed,), generate_parameters(seed))
+        for seed in range(min(SEEDS_MAX, predicate.runs_max // 2))
     ]
     for number, case in enumerate(candidates):
         if time.monotonic() >= until:
             return None
         if number % predicate.prefetch_max == 0:
             predicate.prefetch(candidates[number : number + predicate.prefetch_max], seeds=1)
-        if _breaks(case, source, promise, predicate):
+        if _violates(case, source, guarantee, predicate):
             return case
         if number % 50 == 49:
             log(f"{plural(number + 1, 'seed')} tried, and none fails")
     return None
 
 
-def _or(broken: tuple[str, ...]) -> str:
-    return " or ".join(broken) or "a promise"
+def _or(violated: tuple[str, ...]) -> str:
+    return " or ".join(violated) or "a promise"
 
 
 # ---- the search ------------------------------------------------------------------------------------------------------
@@ -290,7 +298,7 @@ def _run_search(
     suspects: tuple[frozenset[str], ...] = ()
     with contextlib.suppress(BudgetSpent):  # without guesses the search still knows its case, which is the best so far
         result = predicate.outcome(case, case.seeds[0])
-        suspects = result.suspects.get(predicate.promise, ())
+        suspects = result.suspects.get(predicate.guarantee, ())
         case = msgspec.structs.replace(case, schedule=result.schedule)
     servers = case.schedule.servers + predicate.settings.observers
     recovery_s = recovery_phase_s(run_value(case.seeds[0], servers, predicate.bug, predicate.settings))

@@ -38,7 +38,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.faults import KINDS, Fault, When
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, When
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER
 
@@ -184,7 +184,7 @@ def size(case: Case) -> Size:
         bool(schedule.until) + sum(bool(fault.after) + bool(fault.until) for fault in faults),
         schedule.servers,
         len(non_default(case.parameters)),
-        sum(KINDS[fault.kind].simplicity for fault in faults),
+        sum(FAULT_TYPES[fault.type].simplicity for fault in faults),
         sum(rank(fault.shape, SIMPLE_SHAPES) for fault in faults),
         sum(_trigger(fault.when) for fault in faults),
         sum(rank(fault.targets, SIMPLE_TARGETS) for fault in faults),

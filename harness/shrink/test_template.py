@@ -15,7 +15,7 @@ __test__ = False  # despite its name, this module has no tests for pytest to col
 
 _TEMPLATE = '''"""{title}
 
-{story}
+{explanation}
 
 Onethrone {version} wrote this test. It needs pytest and Onethrone, which is not on PyPI, so install it from its source:
 
@@ -41,14 +41,14 @@ CASE = failing_case(
 
 def test_{name}_is_kept() -> None:
     run = CASE.run(bug="" if BUG == "none" else BUG)
-    assert "{promise}" not in run.broken, run.summary
+    assert "{guarantee}" not in run.violated, run.summary
 '''
 
 
-def render(case: SavedCase, story: str) -> str:
+def render(case: SavedCase, explanation: str) -> str:
     """The file's text.  The case may come from anybody's run, so none of its text can become code."""
     file = file_name(case)
-    bug, promise = _safe_name(case.bug), _safe_name(case.promise)
+    bug, guarantee = _safe_name(case.bug), _safe_name(case.guarantee)
     if case.bug:
         how = (
             f"    pytest {file}                      fails: {bug} is planted\n"
@@ -56,24 +56,24 @@ def render(case: SavedCase, story: str) -> str:
         )
     else:
         how = f"    pytest {file}      fails until the server is corrected"
-    lines = ("".join(c if c.isprintable() else " " for c in line) for line in story.splitlines())
+    lines = ("".join(c if c.isprintable() else " " for c in line) for line in explanation.splitlines())
     wrapped = (textwrap.fill(line, 116, subsequent_indent=" " * 12) for line in lines)
-    wrapped_story = "\n".join(wrapped).replace("\\", "/").replace('"""', "'''")
+    wrapped_explanation = "\n".join(wrapped).replace("\\", "/").replace('"""', "'''")
     return _TEMPLATE.format(
-        title=f"{promise} is broken" + (f" by the planted bug {bug}." if bug else "."),
-        story=wrapped_story,
+        title=f"{guarantee} is broken" + (f" by the planted bug {bug}." if bug else "."),
+        explanation=wrapped_explanation,
         how=how,
         version=version.number(),
         variable=BUG_VARIABLE,
         bug=bug or "none",
         case=case.to_json().replace("'", "\\u0027"),  # the same JSON, which cannot end the literal
-        name=_identifier(case.promise),
-        promise=promise,
+        name=_identifier(case.guarantee),
+        guarantee=guarantee,
     )
 
 
 def file_name(case: SavedCase) -> str:
-    return f"test_{_identifier(case.bug or case.promise)}.py"
+    return f"test_{_identifier(case.bug or case.guarantee)}.py"
 
 
 def _safe_name(text: str) -> str:

@@ -26,7 +26,7 @@ class BugSearch(NamedTuple):
     """The result of the search for one bug."""
 
     bug: str
-    promise: str
+    guarantee: str
     """The promise that the bug is known to break."""
     seed: int | None
     """The first seed that broke the promise, if any."""
@@ -35,7 +35,7 @@ class BugSearch(NamedTuple):
     """The ensemble size of the last run."""
     took_s: float
     """CPU seconds."""
-    broken: tuple[str, ...]
+    violated: tuple[str, ...]
     """All promises that any run of the search broke."""
 
     @property
@@ -65,7 +65,7 @@ class BugSearchResults(NamedTuple):
     def rows(self, verbose: bool) -> list[Row]:
         """For a terminal.  Of the bugs that were found, it names only the slowest, unless it is `verbose`."""
         hits = sorted((search for search in self.searches if search.seed is not None), key=lambda hit: -hit.took_s)
-        lines = [f"{search.bug} breaks {search.promise}: {search.description}" for search in hits]
+        lines = [f"{search.bug} breaks {search.guarantee}: {search.description}" for search in hits]
         return [
             ("Not found", [f"{search.bug}, in {plural(search.runs, 'run')}" for search in self.missed]),
             ("Found", lines) if verbose else ("Slowest", lines[:1]),
@@ -93,18 +93,18 @@ def find_bug(
         budget_s = budget_of(spec)
     started = time.process_time()
     runs, servers, failing_seed = 0, 0, None
-    broken: dict[str, None] = {}
+    violated: dict[str, None] = {}
     for seed in seeds:
         if time.process_time() - started >= budget_s:
             break
         runs, servers = runs + 1, sizes[seed % len(sizes)]
         run = spec._replace(servers=servers).recipe(seed).run()
-        broken |= dict.fromkeys(run.broken)
-        if bug.promise in run.broken:
+        violated |= dict.fromkeys(run.violated)
+        if bug.guarantee in run.violated:
             failing_seed = seed
             break
     took_s = time.process_time() - started
-    return BugSearch(bug.name, bug.promise, failing_seed, runs, servers, took_s, tuple(broken))
+    return BugSearch(bug.name, bug.guarantee, failing_seed, runs, servers, took_s, tuple(violated))
 
 
 def find_all_bugs(

@@ -24,18 +24,18 @@ from typing import Any
 
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
-from onethrone.harness.simulator.network import WrongName
+from onethrone.harness.simulator.network import WrongDnsAnswer
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
+from onethrone.nemesis.fault_types.clock import JUMP, SKEW, STROBE
+from onethrone.nemesis.fault_types.cpu_throttle import period_ms
+from onethrone.nemesis.fault_types.dns import STALE, SWAP, stale_addresses
+from onethrone.nemesis.fault_types.interface import Params
+from onethrone.nemesis.fault_types.load import IN_FLIGHT
 from onethrone.nemesis.faults import Fault, ResolvedFault
 from onethrone.nemesis.injector.disk.data_files import CUT_MAX_BYTES
 from onethrone.nemesis.injector.network.resolver import name_of
-from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
-from onethrone.nemesis.kinds.cpu_throttle import period_ms
-from onethrone.nemesis.kinds.dns import STALE, SWAP, stale_addresses
-from onethrone.nemesis.kinds.interface import Params
-from onethrone.nemesis.kinds.load import IN_FLIGHT
 from onethrone.node.agent.storage import LOG, Disk
 from onethrone.node.protocol.events import Durable, StepDown
 from onethrone.node.wire.messages import ELECTION, QUORUM
@@ -83,7 +83,7 @@ class FaultModel:
         raise NotImplementedError
 
     def advance(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
-        """The same for the step in between, if the kind has one (`Kind.change`)."""
+        """The same for the step in between, if the kind has one (`FaultType.change`)."""
         raise NotImplementedError
 
 
@@ -362,7 +362,7 @@ class Load(FaultModel):
         done(self._stops.pop((resolved.fault.id, host.name), dict)())
 
 
-class CutClients(FaultModel):
+class IsolateClients(FaultModel):
     """Requests of clients, and the replies to them, are lost."""
 
     def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
@@ -431,20 +431,20 @@ class RefusingLinks(Partition):
         self.world.network.reset_links(paths)
 
 
-class WrongNames(FaultModel):
+class DnsFault(FaultModel):
     """The host's dials of some peers fail or are late.  Its own name does not matter, and no address is swapped."""
 
     def __init__(self, context: FaultContext) -> None:
         super().__init__(context)
-        self._wrong: dict[tuple[str, str], WrongName] = {}
+        self._wrong: dict[tuple[str, str], WrongDnsAnswer] = {}
         """By fault and host."""
 
     def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         params, named = resolved.fault.params, resolved.grudge[host.name]
-        wrong = WrongName(params["answer"], round(params.get("delay_s", 0) * SECOND))
+        wrong = WrongDnsAnswer(params["answer"], round(params.get("delay_s", 0) * SECOND))
         self._wrong[resolved.fault.id, host.name] = wrong
         for other in named:
-            self.world.network.wrong_names.setdefault((host.name, other), []).append(wrong)
+            self.world.network.wrong_dns_answers.setdefault((host.name, other), []).append(wrong)
         evidence: Evidence = {"names": {name_of(other): other for other in named}}
         if wrong.answer == STALE:
             addresses = {name: [address] for address, name in self.world.at_address.items()}
@@ -454,8 +454,8 @@ class WrongNames(FaultModel):
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         wrong = self._wrong.pop((resolved.fault.id, host.name))
         for other in resolved.grudge[host.name]:
-            self.world.network.wrong_names[host.name, other].remove(wrong)
-        done({"lookups": wrong.met})
+            self.world.network.wrong_dns_answers[host.name, other].remove(wrong)
+        done({"lookups": wrong.affected_lookups})
 
 
 class NewAddress(Kill):
@@ -467,7 +467,7 @@ class NewAddress(Kill):
         self._homes = {name: address for address, name in self.world.at_address.items()}
         self._moves: dict[str, dict[str, Evidence]] = {}
         """By fault and host."""
-        self._wrong: dict[tuple[str, str], WrongName] = {}
+        self._wrong: dict[tuple[str, str], WrongDnsAnswer] = {}
 
     def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         fault, before = resolved.fault, self._book.current(self._homes)
@@ -476,9 +476,9 @@ class NewAddress(Kill):
             new = move(resolved.hosts, self._homes)
             self._moves[fault.id] = {name: {"from": before[name], "to": new[name]} for name in new}
         evidence = self._moves[fault.id][host.name]
-        wrong = self._wrong[fault.id, host.name] = WrongName(STALE, 0)
+        wrong = self._wrong[fault.id, host.name] = WrongDnsAnswer(STALE, 0)
         for asker in resolved.grudge:
-            self.world.network.wrong_names.setdefault((asker, host.name), []).append(wrong)
+            self.world.network.wrong_dns_answers.setdefault((asker, host.name), []).append(wrong)
             evidence["names"] = {name_of(name): name for name in resolved.hosts}
         super().inject(resolved, host, lambda killed: done(killed | evidence))
 
@@ -488,12 +488,12 @@ class NewAddress(Kill):
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         wrong = self._wrong.pop((resolved.fault.id, host.name))
         for asker in resolved.grudge:
-            self.world.network.wrong_names[asker, host.name].remove(wrong)
-        met = {"lookups": wrong.met} if resolved.grudge else {}
+            self.world.network.wrong_dns_answers[asker, host.name].remove(wrong)
+        counted = {"lookups": wrong.affected_lookups} if resolved.grudge else {}
         if resolved.fault.id in host.down:
-            super().undo(resolved, host, lambda started: done(started | met))
+            super().undo(resolved, host, lambda started: done(started | counted))
         else:
-            done(met)
+            done(counted)
 
 
 class HeldLinks(LinkFault):
@@ -565,13 +565,13 @@ class PacketLoss(DegradedLinks):
         path.passed *= 1 - params["percent"] / 100
 
 
-class CutPort(DegradedLinks):
+class PartitionPort(DegradedLinks):
     """The connections to one port lose everything.  As on a host, a port that no peer uses changes nothing."""
 
     @staticmethod
     def disturb(path: Path, params: Params) -> None:
         if params["port"] in PORTS:
-            path.cut_ports += (PORTS[params["port"]],)
+            path.blocked_ports += (PORTS[params["port"]],)
 
 
 class RateLimit(DegradedLinks):

@@ -22,7 +22,7 @@ import msgspec
 from onethrone.checker import synonyms
 from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness import UsageError
-from onethrone.harness.plan.generator import check_events
+from onethrone.harness.plan.generated_schedule import check_events
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.event_queue import Call
@@ -32,8 +32,8 @@ from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import SimulatedHost
 from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.interface import EventLines
-from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, ResolvedFault, When
-from onethrone.nemesis.kinds.data import copy_times
+from onethrone.nemesis.fault_types.data import copy_times
+from onethrone.nemesis.faults import FAULT_TYPES, DeclarationError, Fault, ResolvedFault, When
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     CHANGE,
@@ -270,7 +270,7 @@ class SimulatedNemesis:
 
 
 def _model_name(fault: Fault) -> str:
-    return KINDS[fault.kind].simulation_of(fault.params)
+    return FAULT_TYPES[fault.type].simulation_of(fault.params)
 
 
 def models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
@@ -280,10 +280,10 @@ def models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
         name = _model_name(fault)
         if not name:
             raise UsageError(
-                f"{fault.id}: {fault.kind}{' on a single port' if 'port' in fault.params else ''} cannot be simulated",
+                f"{fault.id}: {fault.type}{' on a single port' if 'port' in fault.params else ''} cannot be simulated",
                 remedy="Remove it from the schedule, or run on hosts.",
             )
         if name not in known:
-            raise DeclarationError(f"{fault.kind}: there is no fault model {name!r}; there are: {', '.join(known)}")
+            raise DeclarationError(f"{fault.type}: there is no fault model {name!r}; there are: {', '.join(known)}")
         needed[name] = known[name]
     return needed

@@ -51,13 +51,13 @@ RESETS_FOR = 4 * SECOND
 none, so a row of them would convict a correct server."""
 
 
-class WrongName:
+class WrongDnsAnswer:
     """What a fault makes of one host's lookups of another, and how many it has met.  `delay` is in nanoseconds."""
 
     def __init__(self, answer: str, delay: int) -> None:
         self.answer = answer
         self.delay = delay
-        self.met = 0
+        self.affected_lookups = 0
 
 
 class Network:
@@ -85,7 +85,7 @@ class Network:
         self._parameters = parameters
         self._noise = random.Random(f"weather {seed}")  # another label would change every seed's run
         self._links: dict[SimulatedLink, None] = {}
-        self.wrong_names: dict[tuple[str, str], list[WrongName]] = {}
+        self.wrong_dns_answers: dict[tuple[str, str], list[WrongDnsAnswer]] = {}
         """By the host that asks, and the one that it looks up."""
 
     def reseed(self, seed: int) -> None:
@@ -142,7 +142,7 @@ class Network:
             path.hit += 1
             return False
         if path.disturbed:
-            if port in path.cut_ports or (path.lost and self.random() < path.lost):
+            if port in path.blocked_ports or (path.lost and self.random() < path.lost):
                 path.hit += 1
                 return False
             if path.rate:
@@ -282,7 +282,7 @@ class Network:
     def dial(self, process: SimulatedProcess, dial: Dial) -> None:
         target = self.world.at_address[dial.address[0]]
         source = process.host.name
-        wrong = self.wrong_names.get((source, target))
+        wrong = self.wrong_dns_answers.get((source, target))
         link = SimulatedLink(dial.port, self.paths[source, target], self.paths[target, source])
         link.dialer.conn = dial.conn
         link.dialer.open_for(process)
@@ -292,7 +292,7 @@ class Network:
             self.syn(link, target, deadline)
             return
         for name in wrong:
-            name.met += 1
+            name.affected_lookups += 1
         answers = {name.answer for name in wrong}
         answered = min(self.world.now + 1 + sum(name.delay for name in wrong), deadline)
         if answers == {"slow"}:
@@ -421,7 +421,7 @@ class Network:
         self.world.at(at, self._make_noise, rate, action)
 
     def _make_noise(self, rate: float, action: Any) -> None:
-        if self.world.in_storm:
+        if self.world.in_fault_phase:
             action()
             self._schedule_noise(rate, action)
 

@@ -22,7 +22,7 @@ import msgspec
 
 from onethrone.harness.simulator.clock import MS, US
 from onethrone.nemesis import templates
-from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
 
 REFERENCE_TICK_MS = 500
 """The tick for which the delays below are calibrated."""
@@ -66,7 +66,7 @@ class SimulationParameters(msgspec.Struct, frozen=True):
     client_rate: float = 5.0
     """Operations a second of all clients together."""
     workers: int = 3
-    kinds: tuple[str, ...] = ()
+    fault_types: tuple[str, ...] = ()
     """The kinds of fault that a schedule is drawn from; empty is all."""
     snap_count: int = 0
     """Approximate number of transactions between snapshots, which replace the older ones; 0 is the default."""
@@ -92,8 +92,8 @@ def paced(parameters: SimulationParameters, tick_ms: int) -> SimulationParameter
     )
 
 
-def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParameters:
-    """Draw the parameters of a seed. `kinds` overrides the kinds of fault that it would draw."""
+def generate_parameters(seed: int, fault_types: tuple[str, ...] = ()) -> SimulationParameters:
+    """Draw the parameters of a seed. `fault_types` overrides the kinds of fault that it would draw."""
     rng = random.Random(f"knobs {seed}")  # another label would change every seed's run
 
     def sometimes(probability: float, low: float, high: float) -> float:
@@ -117,7 +117,7 @@ def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParamet
         client_rate=rng.choice((1.0, 2.0, 4.0, 8.0)),
         workers=rng.choice((1, 3, 5)),
     )
-    parameters = msgspec.structs.replace(parameters, kinds=kinds or _swarm(rng))
+    parameters = msgspec.structs.replace(parameters, fault_types=fault_types or _swarm(rng))
     shape = random.Random(f"shape {seed}")
     return msgspec.structs.replace(
         parameters,
@@ -126,10 +126,13 @@ def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParamet
     )
 
 
-def simulated_kinds(where: Draw = Draw.SERVERS) -> list[str]:
-    """Those of the `default_kinds` that simulated seeds draw.  Slow syncs and stalls are among their parameters."""
-    in_swarms = default_kinds(Draw.SWARM | Draw.SWARM_DEPOSING)
-    return [name for name in default_kinds(where) if KINDS[name].simulation and name in in_swarms]
+def simulated_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
+    """Those of the `default_fault_types` that simulated seeds draw.
+
+    Slow syncs and stalls are among their parameters.
+    """
+    in_swarms = default_fault_types(DefaultUse.SWARM | DefaultUse.SWARM_DEPOSING)
+    return [name for name in default_fault_types(where) if FAULT_TYPES[name].simulation and name in in_swarms]
 
 
 def _swarm(rng: random.Random) -> tuple[str, ...]:
@@ -140,9 +143,9 @@ def _swarm(rng: random.Random) -> tuple[str, ...]:
     if rng.random() < 1 / 3:
         return ()
     probability = rng.choice((0.3, 0.5, 0.7))
-    chosen = {kind for kind in simulated_kinds(Draw.SWARM) if rng.random() < probability}
-    eligible = simulated_kinds(Draw.SWARM_DEPOSING)
-    deposing = list(dict.fromkeys(template.kind for template in templates.deposing() if template.kind in eligible))
+    chosen = {fault_type for fault_type in simulated_fault_types(DefaultUse.SWARM) if rng.random() < probability}
+    eligible = simulated_fault_types(DefaultUse.SWARM_DEPOSING)
+    deposing = list(dict.fromkeys(template.type for template in templates.deposing() if template.type in eligible))
     if not chosen.intersection(deposing):
         chosen.add(rng.choice(deposing))
-    return tuple(kind for kind in KINDS if kind in chosen)
+    return tuple(fault_type for fault_type in FAULT_TYPES if fault_type in chosen)

@@ -20,20 +20,25 @@ from onethrone.checker import verdict
 from onethrone.checker.facts.loading import load
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.plan import generator
+from onethrone.harness.plan import generated_schedule
 from onethrone.harness.results import run_op
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.nemesis import SimulatedNemesis
-from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, paced, simulated_kinds
+from onethrone.harness.simulator.parameters import (
+    SimulationParameters,
+    generate_parameters,
+    paced,
+    simulated_fault_types,
+)
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.world import TooManySteps, World
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone_system import EVENT_LINES, Onethrone
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import BACKENDS, KINDS
+from onethrone.nemesis import generator
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.nemesis.script import SUPPORTING
 from onethrone.node import bugs
@@ -80,18 +85,23 @@ def simulate(
     """
     settings = settings or SimulatorSettings()
     servers = servers or (schedule.servers + settings.observers if schedule is not None else 5)
-    parameters = parameters or draw_parameters(seed)
+    parameters = parameters or generate_parameters(seed)
     if schedule is None and not bug and server_class is None:
         settings = _with_observers(settings, servers, parameters)
     value = run_value(seed, servers, bug, settings)
-    is_drawn = schedule is None
-    schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
+    is_generated = schedule is None
+    schedule = schedule or generate_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
     result = _Simulation(seed, value, schedule, parameters, settings, server_class).run(save_to)
-    if is_drawn and result.valid is True and not result.verdict.failovers and _has_default_kinds(seed, parameters):
+    if (
+        is_generated
+        and result.valid is True
+        and not result.verdict.failovers
+        and _has_default_fault_types(seed, parameters)
+    ):
         # Stated only where it decides the verdict, so that other runs repeat byte for byte from their schedules.
         result.ops[0].value["default_faults"] = True
-        result = replace(result, verdict=judge(result.ops, save_to))
+        result = replace(result, verdict=check_ops(result.ops, save_to))
     if save_to is not None:
         from onethrone.harness.simulator.save_run import save_run  # it imports the report, which takes 0.1 s
 
@@ -99,8 +109,8 @@ def simulate(
     return result
 
 
-def _has_default_kinds(seed: int, parameters: SimulationParameters) -> bool:
-    return parameters.kinds == draw_parameters(seed).kinds
+def _has_default_fault_types(seed: int, parameters: SimulationParameters) -> bool:
+    return parameters.fault_types == generate_parameters(seed).fault_types
 
 
 def _with_observers(settings: SimulatorSettings, servers: int, parameters: SimulationParameters) -> SimulatorSettings:
@@ -115,27 +125,33 @@ def schedule_for_seed(
 ) -> tuple[Schedule, SimulatorSettings]:
     """The schedule and the settings that a seed is simulated with when none is given, without a planted bug."""
     settings = _with_observers(settings, servers, parameters)
-    return draw_schedule(seed, servers, settings, parameters, run_value(seed, servers, "", settings)), settings
+    return generate_schedule(seed, servers, settings, parameters, run_value(seed, servers, "", settings)), settings
 
 
-def draw_schedule(
+def generate_schedule(
     seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters, value: dict[str, Any]
 ) -> Schedule:
     """The schedule of a seed, of the seed's own kinds.  Raises ScheduleError."""
-    for kind in parameters.kinds:
-        if kind in KINDS and not KINDS[kind].simulation:
-            raise ScheduleError(f"{kind} cannot be simulated; run it on hosts")
+    for fault_type in parameters.fault_types:
+        if fault_type in FAULT_TYPES and not FAULT_TYPES[fault_type].simulation:
+            raise ScheduleError(f"{fault_type} cannot be simulated; run it on hosts")
     system, _ = _system(servers, "", settings)
-    storm.check_kinds(parameters.kinds, BACKENDS)
+    generator.check_fault_types(parameters.fault_types, BACKENDS)
     # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
-    is_default = _has_default_kinds(seed, parameters)
-    context = generator.context(value, system.profile().timing, parameters.kinds or simulated_kinds())
-    supporting = [kind for kind in SUPPORTING if is_default and kind in KINDS and KINDS[kind].simulation]
-    return generator.draw(
+    is_default = _has_default_fault_types(seed, parameters)
+    context = generated_schedule.context(
+        value, system.profile().timing, parameters.fault_types or simulated_fault_types()
+    )
+    supporting = [
+        fault_type
+        for fault_type in SUPPORTING
+        if is_default and fault_type in FAULT_TYPES and FAULT_TYPES[fault_type].simulation
+    ]
+    return generated_schedule.generate(
         value,
         context._replace(supporting=supporting, events=tuple(EVENT_LINES)),
         settings.duration_s,
-        chosen_kinds=() if is_default else parameters.kinds,
+        chosen_fault_types=() if is_default else parameters.fault_types,
         isolate_leader=True if is_default else None,
     )
 
@@ -163,9 +179,9 @@ def address_of(sid: int) -> str:
     return f"10.42.{sid >> 8}.{sid & 255}"
 
 
-def judge(ops: Iterable[Op], folder: Path | None = None) -> Verdict:
+def check_ops(ops: Iterable[Op], folder: Path | None = None) -> Verdict:
     """The verdict on a history in memory: that of `checker.verdict.check` on its file."""
-    return verdict.judge(load(ops), (folder or Path("simulated")) / "history.jsonl")
+    return verdict.check_table(load(ops), (folder or Path("simulated")) / "history.jsonl")
 
 
 class _Simulation:
@@ -235,7 +251,7 @@ class _Simulation:
             parameters=self.parameters,
             settings=self.settings,
             schedule=self.nemesis.recorded(),
-            verdict=judge(self.record.ops, save_to),
+            verdict=check_ops(self.record.ops, save_to),
             ops=self.record.ops,
             failures=world.failures,
             seconds=world.now / SECOND,
@@ -260,7 +276,7 @@ class _Simulation:
             world.network.start_noise()
             self.clients.begin()
         elif name == "majority":
-            world.in_storm = False
+            world.in_fault_phase = False
         elif name == "end":
             self.clients.stop()
 

@@ -76,9 +76,9 @@ class SimulatedRun:
         return self.verdict.valid
 
     @property
-    def broken(self) -> list[str]:
+    def violated(self) -> list[str]:
         """The promises that were broken."""
-        return self.verdict.broken
+        return self.verdict.violated
 
 
 INPUTS = "simulated.json"
@@ -98,7 +98,7 @@ class RunInputs(msgspec.Struct, frozen=True):
         """Read the inputs of a run folder; None if the run was not simulated. Raises UsageError for a bad file."""
         file = folder / INPUTS
         try:
-            inputs = msgspec.convert(msgspec.json.decode(files.read(file)), RunInputs, str_keys=True)
+            inputs = msgspec.convert(msgspec.json.decode(files.read_saved(file)), RunInputs, str_keys=True)
         except FileNotFoundError:
             return None
         except OSError as error:

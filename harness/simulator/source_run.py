@@ -20,7 +20,7 @@ from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.checks import voter_problems
-from onethrone.harness.plan.generator import by_times, check_events
+from onethrone.harness.plan.generated_schedule import by_times, check_events
 from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
@@ -43,7 +43,7 @@ class SourceRun(msgspec.Struct, frozen=True):
     servers: int = 0
     settings: SimulatorSettings = SimulatorSettings()
     bug: str = ""
-    broken: tuple[str, ...] = ()
+    violated: tuple[str, ...] = ()
     """The promises that the run broke, the earliest violation first."""
     parameters: SimulationParameters | None = None
     """None unless the run was simulated. After shrinking they differ from those that the seed draws."""
@@ -113,7 +113,7 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
             message, where=written_schedule.name_of(file), remedy="Run it on hosts, with `onethrone run --schedule`."
         )
     check_events(schedule, EVENT_LINES, written_schedule.name_of(file))
-    return msgspec.structs.replace(source, broken=broken_promises(file.with_name("results.json")) or ())
+    return msgspec.structs.replace(source, violated=violated_guarantees(file.with_name("results.json")) or ())
 
 
 def _read_folder(folder: Path, schedule: Schedule) -> SourceRun:
@@ -161,7 +161,8 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
     if system != registry.DEFAULT:
         raise _not_simulated(path.parent, system)
     unsimulated = {
-        "[bounds]": plan.bounds != plans.Plan().bounds,
+        "[deadlines]": plan.deadlines != plans.Plan().deadlines,
+        "[limits]": plan.limits != plans.Plan().limits,
         "known_limits": plan.known_limits,
         "max_down": plan.nemesis.max_down,
         "never": plan.nemesis.never,
@@ -173,13 +174,13 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
     return SourceRun(schedule, None, servers, settings, plan.ensemble.bug, is_run=True, ignored=ignored)
 
 
-def broken_promises(path: Path) -> tuple[str, ...] | None:
+def violated_guarantees(path: Path) -> tuple[str, ...] | None:
     """The broken promises in a results.json, the earliest violation first; None if it holds no verdict."""
     try:
-        results = json.loads(files.read(path))["results"]
-        broken = {name: result for name, result in results.items() if result.get("judged", True)}
-        broken = {name: result for name, result in broken.items() if result.get("valid") is False}
-        first = {name: min(v["time"] for v in result["violations"]) for name, result in broken.items()}
+        results = json.loads(files.read_saved(path, "results.json"))["results"]
+        violated = {name: result for name, result in results.items() if result.get("checked", True)}
+        violated = {name: result for name, result in violated.items() if result.get("valid") is False}
+        first = {name: min(v["time"] for v in result["violations"]) for name, result in violated.items()}
         return catalog.current_names(sorted(first, key=lambda name: (first[name], name)), first)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None

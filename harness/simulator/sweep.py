@@ -88,7 +88,7 @@ class SeedResult(NamedTuple):
 
     seed: int
     valid: Valid
-    broken: tuple[str, ...]
+    violated: tuple[str, ...]
     """The promises that it broke."""
     summary: str
     seconds: float
@@ -144,7 +144,7 @@ def _run_seed(spec: SweepSpec, seed: int) -> SeedResult:
     return SeedResult(
         seed,
         valid,
-        tuple(run.broken),
+        tuple(run.violated),
         reason,
         run.seconds,
         run.messages,
@@ -162,7 +162,7 @@ class SweepTally:
     counts: Counter[Valid] = field(default_factory=Counter)
     failing: list[SeedResult] = field(default_factory=list)
     """The first `LISTED_MAX` seeds that were not valid."""
-    broken: Counter[str] = field(default_factory=Counter)
+    violated: Counter[str] = field(default_factory=Counter)
     """Promise to the number of runs that broke it."""
     codes: Counter[str] = field(default_factory=Counter)
     """Code to the number of runs with such a violation."""
@@ -203,7 +203,7 @@ class SweepTally:
             self.messages += result.messages
             self.failovers += result.failovers
             self.longest |= result.longest
-            self.broken.update(result.broken)
+            self.violated.update(result.violated)
             self.codes.update(result.codes)
             if result.valid is not True:
                 self.failing.append(result)
@@ -249,10 +249,10 @@ class Sweep:
                     if not self._submit(pool.executor, time_is_up) and not self._in_flight:
                         break
                     done, _ = wait(self._in_flight, timeout=0.5, return_when=FIRST_COMPLETED)
-                    broken = False
+                    pool_broke = False
                     for future in done:
-                        broken |= self._collect(future, self._in_flight.pop(future))
-                    if broken:
+                        pool_broke |= self._collect(future, self._in_flight.pop(future))
+                    if pool_broke:
                         pool = self._restart(pool)
                     if done:
                         last_result_at = time.monotonic()

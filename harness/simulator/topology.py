@@ -34,8 +34,25 @@ FIN, RESET = LinkEnd("closed by the peer"), LinkEnd("reset by the peer")
 class Path:
     """One direction between two hosts: its delay, and the faults that affect its packets."""
 
-    __slots__ = ("base", "blocked", "busy_until", "cut_ports", "delay", "disturbed", "faults", "held", "held_until",
-                 "hit", "holds", "jitter", "lost", "passed", "rate", "reorder", "slow")  # fmt: skip
+    __slots__ = (
+        "base",
+        "blocked",
+        "blocked_ports",
+        "busy_until",
+        "delay",
+        "disturbed",
+        "faults",
+        "held",
+        "held_until",
+        "hit",
+        "holds",
+        "jitter",
+        "lost",
+        "passed",
+        "rate",
+        "reorder",
+        "slow",
+    )  # fmt: skip
 
     def __init__(self, base: int) -> None:
         self.base = base
@@ -49,7 +66,7 @@ class Path:
         self.passed = 1.0
         """The share of packets that no fault loses."""
         self.lost = 0.0
-        self.cut_ports: tuple[str, ...] = ()
+        self.blocked_ports: tuple[str, ...] = ()
         """The ports on whose connections it drops all packets."""
         self.delay = self.jitter = self.rate = self.slow = 0
         self.reorder: tuple[float, int] = (0.0, 0)
@@ -65,7 +82,7 @@ class Path:
     def combine_faults(self) -> None:
         """Recompute the combined effect of the active faults."""
         self.passed = 1.0
-        self.cut_ports = ()
+        self.blocked_ports = ()
         self.delay = self.jitter = self.rate = self.slow = 0
         self.reorder = (0.0, 0)
         for disturb, params in self.faults.values():
@@ -106,7 +123,7 @@ class Pipe:
     def loses_acks(self) -> bool:
         """Whether a fault drops the acknowledgements of what it sends."""
         back = self.back
-        return back.blocked > 0 or (back.disturbed and self.link.port in back.cut_ports)
+        return back.blocked > 0 or (back.disturbed and self.link.port in back.blocked_ports)
 
     def pop(self) -> Message | LinkEnd:
         """Remove and return the first message."""
@@ -269,7 +286,7 @@ class Topology:
         self.hosts = hosts
         self.at_address = {host.address: name for name, host in hosts.items()}
         self.pace = pace
-        self.in_storm = True
+        self.in_fault_phase = True
         """Whether disks may hang, paths stall, and connections are reset."""
         self.last_write = 0
         """When a client's write was last acknowledged."""

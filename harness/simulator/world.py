@@ -338,7 +338,7 @@ class World(Topology):
         return True
 
     def sync_time(self) -> int:
-        if self.slow_syncs and self.in_storm and self._disk.random() < self.slow_syncs:
+        if self.slow_syncs and self.in_fault_phase and self._disk.random() < self.slow_syncs:
             return round(self._disk.uniform(50, 400) * MS * self.pace)
         return round(self.sync * (0.3 + (3 - 0.3) * self._disk.random())) if self.sync else 0
 

@@ -29,16 +29,16 @@ from onethrone.harness.systems import queries
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
+    GuaranteeSpec,
     Profile,
     Program,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     System,
 )
 from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 
 WHERE = "[attach]"
 """The `where` of errors about servers that are already running."""
@@ -208,7 +208,7 @@ class AttachedSystem:
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         return dataclasses.replace(
             profile,
-            claims=only_reported(profile.claims, NOT_PROVIDED, reason),
+            guarantees=only_reported(profile.guarantees, NOT_PROVIDED, reason),
             ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
             clients=None,
@@ -252,12 +252,12 @@ class AttachedSystem:
         return self._running[host].backlog()
 
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
-        reasons = {name: kind.not_attached for name, kind in KINDS.items() if kind.not_attached}
+        reasons = {name: fault_type.not_attached for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
         irreversible = self._running[host].irreversible
-        for name, kind in KINDS.items():
-            if kind.effect == "down" and "start" in irreversible:
+        for name, fault_type in FAULT_TYPES.items():
+            if fault_type.effect == "down" and "start" in irreversible:
                 reasons[name] = irreversible["start"]
-            elif any(backend.network for backend in kind.backends) and "network" in irreversible:
+            elif any(backend.network for backend in fault_type.backends) and "network" in irreversible:
                 reasons[name] = irreversible["network"]
         return reasons
 
@@ -277,12 +277,16 @@ class AttachedSystem:
         return {**self._running[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
 
 
-def only_reported(claims: Iterable[PromiseClaim], lacking: Collection[Need], why: str) -> tuple[PromiseClaim, ...]:
+def only_reported(
+    guarantees: Iterable[GuaranteeSpec], lacking: Collection[Need], why: str
+) -> tuple[GuaranteeSpec, ...]:
     """The claims, except that no promise is judged which needs something that is lacking."""
-    by_name = {claim.promise: claim for claim in claims}
-    for name, promise in catalog.promises_of(AMONG_SERVERS).items():
-        if any(need in lacking for need in promise.needs):
-            by_name[name] = PromiseClaim(name, "reported", by_name[name].bound_s if name in by_name else 0.0, why=why)
+    by_name = {spec.guarantee: spec for spec in guarantees}
+    for name, guarantee in catalog.guarantees_of(AMONG_SERVERS).items():
+        if any(need in lacking for need in guarantee.needs):
+            by_name[name] = GuaranteeSpec(
+                name, "reported", by_name[name].deadline_s if name in by_name else 0.0, why=why
+            )
     return tuple(by_name.values())
 
 

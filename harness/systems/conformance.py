@@ -24,10 +24,10 @@ from onethrone.checker.schema import KnownLimit
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
-from onethrone.nemesis.faults import KINDS, kind_hint
+from onethrone.nemesis.fault_types.interface import FaultType
+from onethrone.nemesis.fault_types.members import MembershipFaultType
+from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.grudges import SHAPES
-from onethrone.nemesis.kinds.interface import Kind
-from onethrone.nemesis.kinds.members import MemberKind
 
 _METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
 _REMEDY = "docs/plug-ins.md describes the class that a system needs."
@@ -62,23 +62,23 @@ def user_code(what: str, module: str) -> Iterator[None]:
         raise UsageError(f"{what} failed{place}: {describe_unexpected(error)}") from None
 
 
-def _leaves_gray(kind: Kind) -> bool:
-    removes = isinstance(kind, MemberKind) and kind.removes  # a removed server may go on
-    return kind.effect not in ("down", "paused", "-") or kind.moves or removes
+def _leaves_gray(fault_type: FaultType) -> bool:
+    removes = isinstance(fault_type, MembershipFaultType) and fault_type.removes  # a removed server may go on
+    return fault_type.effect not in ("down", "paused", "-") or fault_type.moves or removes
 
 
 def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iterator[Problem]:
     """What keeps the `known_limits` of a plan or a system file from ever matching a fault."""
     for number, limit in enumerate(limits or (), 1):
         at = f"{table}{'.' if table else ''}known_limits {number}"
-        if limit.kind not in KINDS:
-            yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{kind_hint(limit.kind)}")
-        elif not _leaves_gray(KINDS[limit.kind]):
-            yield Problem(at, "kind", f"{limit.kind} leaves nothing gray, so no limit can cover it")
-        elif KINDS[limit.kind].shaped and limit.shape not in SHAPES:
-            yield Problem(at, "shape", f"needs the shape of the {limit.kind}: {', '.join(SHAPES)}")
-        elif limit.shape and not KINDS[limit.kind].shaped:
-            yield Problem(at, "shape", f"{limit.kind} has no shape; leave it out")
+        if limit.type not in FAULT_TYPES:
+            yield Problem(at, "type", f"there is no kind of fault {limit.type!r}{fault_type_hint(limit.type)}")
+        elif not _leaves_gray(FAULT_TYPES[limit.type]):
+            yield Problem(at, "type", f"{limit.type} leaves nothing gray, so no limit can cover it")
+        elif FAULT_TYPES[limit.type].shaped and limit.shape not in SHAPES:
+            yield Problem(at, "shape", f"needs the shape of the {limit.type}: {', '.join(SHAPES)}")
+        elif limit.shape and not FAULT_TYPES[limit.type].shaped:
+            yield Problem(at, "shape", f"{limit.type} has no shape; leave it out")
         if limit.role is None:
             yield Problem(at, "role", 'is missing: "leader" or "follower", whichever the fault hits')
 

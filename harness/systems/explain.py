@@ -163,6 +163,6 @@ def unstated(system: object) -> dict[str, str]:
     return system.unstated() if isinstance(system, TomlSystem) else {}
 
 
-def claim_needs(system: System) -> dict[str, str] | None:
+def guarantee_needs(system: System) -> dict[str, str] | None:
     """Each promise that a file may claim, with what this file lacks for it or "".  None for any other system."""
-    return system.claim_needs() if isinstance(system, TomlSystem) else None
+    return system.guarantee_needs() if isinstance(system, TomlSystem) else None

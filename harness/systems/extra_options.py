@@ -19,7 +19,7 @@ Reserved = Mapping[str, str]
 
 SET_BY_RUN = "a run sets this itself; leave it out"
 LOG_IS_PARSED = "a run must be able to parse the log; leave it out"
-NOT_IN_BOUNDS = "the bounds of the promises do not account for it; leave it out"
+NOT_IN_DEADLINES = "the bounds of the promises do not account for it; leave it out"
 PLAIN_CLIENTS = "the clients of a run use neither TLS nor your credentials; leave it out"
 
 

@@ -132,7 +132,7 @@ def power_cut_undoes_accepted_epoch(violation: Violation, run: Run) -> bool:
     """A power cut took back the epoch that a server had just accepted, and the violation is about that epoch."""
     epoch = violation.numbers.get("previous_epoch", violation.numbers.get("epoch"))
     for cut in run.faults:
-        if cut.kind != "power-cut" or cut.took_effect > violation.time:
+        if cut.type != "power-cut" or cut.took_effect > violation.time:
             continue
         for host in cut.takes_down:
             if epoch is None or _undone_epoch(cut, host, run) != epoch:
@@ -176,7 +176,7 @@ def waits_for_tcp_retry(violation: Violation, run: Run) -> bool:
         if healed - fault.since < LONG_PARTITION_NS or abs(violation.since - healed) > JUST_AFTER_NS:
             continue
         backoff_s = max((_backoff_s(fault, host) for host in violation.servers), default=0)
-        latest_s = healed / 1e9 + backoff_s + violation.numbers.get("bound_s", 0)
+        latest_s = healed / 1e9 + backoff_s + violation.numbers.get("deadline_s", 0)
         if backoff_s > 0 and violation.numbers["recovered_s"] <= latest_s:
             return True
     return False
@@ -219,11 +219,11 @@ def clears_vote_at_step_down(violation: Violation, run: Run) -> bool:
         if leadership.epoch != violation.numbers.get("epoch") or end is None or end.time > violation.time + SLACK_NS:
             continue
         was_killed = end.role == "down" and any(
-            leadership.host in fault.takes_down and fault.kind not in ("stop", "rolling-restart")
+            leadership.host in fault.takes_down and fault.type not in ("stop", "rolling-restart")
             for fault in run.faults_during(end.time, end.time)
         )
         lost_unsynced_data = any(
-            fault.kind == "power-cut" and set(fault.takes_down) & set(violation.servers)
+            fault.type == "power-cut" and set(fault.takes_down) & set(violation.servers)
             for fault in run.faults_during(leadership.elected, violation.time)
         )
         if not (was_killed or lost_unsynced_data):
@@ -305,9 +305,12 @@ def removes_two_at_once(violation: Violation, run: Run) -> bool:
             continue
         at, removed = second.requested, (first.step.host, second.step.host)
         leaders = [own.host for own in run.timeline.leaderships if own.since <= at <= run.timeline.until(own)]
-        for cut in run.faults_during(at, at):
-            is_cut_off = any(all(_separates(cut, leader, host) for host in removed) for leader in leaders)
-            if is_cut_off and cut.since - SLACK_NS <= min(acknowledged) <= run.timeline.until(cut) + SLACK_NS:
+        for partition in run.faults_during(at, at):
+            is_isolated = any(all(_separates(partition, leader, host) for host in removed) for leader in leaders)
+            if (
+                is_isolated
+                and partition.since - SLACK_NS <= min(acknowledged) <= run.timeline.until(partition) + SLACK_NS
+            ):
                 return True
     return False
 
@@ -338,7 +341,7 @@ def leads_after_stuck_handover(violation: Violation, run: Run) -> bool:
 def _had_stuck_handover(leadership: Leadership, run: Run) -> bool:
     """Whether the leader was asked more than once to step down, while a fault kept a follower from answering."""
     faults = run.faults_during(leadership.since, run.timeline.until(leadership))
-    requests = [fault for fault in faults if fault.kind == "step-down" and leadership.host in fault.hosts]
+    requests = [fault for fault in faults if fault.type == "step-down" and leadership.host in fault.hosts]
     return len(requests) > 1 and any(
         fault.links or fault.takes_down or fault.affected("paused")
         for fault in run.faults_during(requests[0].since, requests[-1].since)
@@ -348,24 +351,24 @@ def _had_stuck_handover(leadership: Leadership, run: Run) -> bool:
 # ---- libraries for leases --------------------------------------------------------------------------------------------
 
 
-def _cuts_off(fault: InjectedFault, host: str, run: Run) -> bool:
+def _isolates(fault: InjectedFault, host: str, run: Run) -> bool:
     """Whether a fault keeps a candidate from talking to every server of the store."""
     return all(_separates(fault, host, store) for store in run.timeline.voters)
 
 
 def _older_leadership(violation: Violation, run: Run) -> LeaseLeadership | None:
     """In an overlap that no limit of leases explains, the leadership that should have ended."""
-    if violation.code != "overlap" or violation.excuse or violation.since is None:
+    if violation.code != "overlap" or violation.explained_by or violation.since is None:
         return None
     older = next((host for host in violation.servers if host != violation.leader), "")
     earlier = [own for own in run.timeline.lease_leaderships.of(older) if own.since <= violation.since]
     return earlier[-1] if earlier else None
 
 
-def _cuts_of(leadership: LeaseLeadership, kind: str, run: Run) -> Iterator[InjectedFault]:
+def _faults_that_isolate(leadership: LeaseLeadership, fault_type: str, run: Run) -> Iterator[InjectedFault]:
     """The faults of this type that cut a candidate off from its store while it worked as leader."""
     for fault in run.faults:
-        if fault.kind == kind and fault.since >= leadership.since and _cuts_off(fault, leadership.host, run):
+        if fault.type == fault_type and fault.since >= leadership.since and _isolates(fault, leadership.host, run):
             yield fault
 
 
@@ -388,11 +391,11 @@ def waits_for_answer_past_deadline(violation: Violation, run: Run) -> bool:
     old = _older_leadership(violation, run)
     if old is None or not _stopped_by_itself(old, run):
         return False
-    for cut in _cuts_of(old, "partition", run):
-        healed = cut.stop_requested
-        if healed is None or not cut.since <= (violation.since or 0) <= healed:
+    for partition in _faults_that_isolate(old, "partition", run):
+        healed = partition.stop_requested
+        if healed is None or not partition.since <= (violation.since or 0) <= healed:
             continue
-        longest_backoff_ns = healed - cut.since
+        longest_backoff_ns = healed - partition.since
         if healed - SLACK_NS <= old.until <= healed + longest_backoff_ns + run.lease_ns:
             return True
     return False
@@ -404,12 +407,15 @@ def works_on_after_refusal(violation: Violation, run: Run) -> bool:
     if old is None or _stopped_by_itself(old, run):
         return False
     # The lease expires, and another candidate then needs up to one more to notice.
-    return any(0 <= (violation.since or 0) - cut.since <= 2 * run.lease_ns for cut in _cuts_of(old, "refuse", run))
+    return any(
+        0 <= (violation.since or 0) - partition.since <= 2 * run.lease_ns
+        for partition in _faults_that_isolate(old, "refuse", run)
+    )
 
 
 def renews_expired_lock(violation: Violation, run: Run) -> bool:
     """Another candidate took over while the leader was paused.  That one went back to work, and never noticed."""
-    if violation.code != "overlap" or violation.excuse or violation.since is None or len(violation.servers) != 2:
+    if violation.code != "overlap" or violation.explained_by or violation.since is None or len(violation.servers) != 2:
         return False
     leaderships = run.timeline.lease_leaderships
     for pause in run.faults_during(violation.since - SLACK_NS, violation.since):
@@ -430,15 +436,15 @@ def expired_waiter_wins(violation: Violation, run: Run) -> bool:
         return False
     for host in violation.servers:
         leaderships = [own for own in run.timeline.lease_leaderships.of(host) if own.since <= violation.time]
-        for cut in run.faults:
+        for partition in run.faults:
             # A lease is renewed when a third of it is over, so a cut of half its length may be enough.
-            is_long = 2 * (run.timeline.until(cut) - cut.since) >= run.lease_ns
-            if not (is_long and cut.since < violation.time and _cuts_off(cut, host, run)):
+            is_long = 2 * (run.timeline.until(partition) - partition.since) >= run.lease_ns
+            if not (is_long and partition.since < violation.time and _isolates(partition, host, run)):
                 continue
             # It must still be the same wait: a process that has led or restarted since has a new lease.
-            has_led = any(own.until >= cut.since for own in leaderships[:-1])
-            was_waiting = bool(leaderships) and leaderships[-1].since > cut.since and not has_led
-            has_restarted = bool(run.timeline.between(host, cut.since, violation.time))
+            has_led = any(own.until >= partition.since for own in leaderships[:-1])
+            was_waiting = bool(leaderships) and leaderships[-1].since > partition.since and not has_led
+            has_restarted = bool(run.timeline.between(host, partition.since, violation.time))
             if was_waiting and not has_restarted:
                 return True
     return False
@@ -453,7 +459,7 @@ def _revoked_leaderships(run: Run) -> Iterator[LeaseLeadership]:
             own.host in hang.affected("disk") and own.since <= hang.since <= run.timeline.until(own) <= ended + SLACK_NS
             for own in run.timeline.leaderships
         )
-        if hang.kind != "disk-slow" or ended - hang.since <= run.lease_ns or not was_replaced:
+        if hang.type != "disk-slow" or ended - hang.since <= run.lease_ns or not was_replaced:
             continue
         for own in run.timeline.lease_leaderships.all:
             ends_with_hang = own.since <= hang.since and -SLACK_NS <= own.until - ended <= run.lease_ns
@@ -470,7 +476,7 @@ def revokes_leases_after_hang(run: Run) -> bool:
 def overlaps_after_revocation(violation: Violation, run: Run) -> bool:
     """The next candidate began before the holder of such a lease could notice that it was revoked."""
     return any(
-        violation.promise in ("mutual-exclusion", "lease-expiry")
+        violation.guarantee in ("mutual-exclusion", "lease-expiry")
         and own.host in violation.servers
         and abs(violation.time - own.until) <= run.lease_ns
         for own in _revoked_leaderships(run)

@@ -94,10 +94,10 @@ def match(verdict: Verdict, timeline: Timeline) -> Match | None:
     of_system = [finding for finding in FINDINGS if (finding.store, finding.system) in tested]
     possible = [finding for finding in of_system if finding.affects(finding.version_in(timeline))]
     run = Run(verdict, timeline)
-    worst_by_promise: dict[str, Violation] = {}
+    worst_by_guarantee: dict[str, Violation] = {}
     for violation in verdict.worst_first:
-        worst_by_promise.setdefault(violation.promise, violation)
-    for violation in worst_by_promise.values():
+        worst_by_guarantee.setdefault(violation.guarantee, violation)
+    for violation in worst_by_guarantee.values():
         for finding in possible:
             if finding.explains and finding.explains(violation, run):
                 return Match(finding, violation)

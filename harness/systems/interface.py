@@ -36,7 +36,8 @@ import msgspec
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes, Members, Replication
+from onethrone.checker.replication import Replication
+from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes, Members
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
@@ -184,29 +185,29 @@ class Ensemble:
 
 
 @dataclass(frozen=True)
-class PromiseClaim:
+class GuaranteeSpec:
     """What a system claims about one promise.  A promise that a profile does not mention is claimed to hold always.
 
     The exceptions are opt-in promises such as `linearizable-reads`, which are judged only if the profile claims them.
 
     Attributes:
-        promise: The name of the promise, such as `unique-leader` (docs/history.md).
-        kind: `always` if it must always hold, `within` if it must hold within `bound_s`, or `reported` if it is only
+        guarantee: The name of the promise, such as `unique-leader` (docs/history.md).
+        kind: `always` if it must always hold, `within` if it must hold within `deadline_s`, or `reported` if it is only
             measured and shown.
-        bound_s: The bound in seconds.  `convergence` and `stepping-down` need one even if they are only reported,
+        deadline_s: The bound in seconds.  `convergence` and `stepping-down` need one even if they are only reported,
             because it sets the length of the recovery phases at the end of a run.
         formula: How the bound follows from the settings, for people to read.
         why: Why the promise is only reported.
     """
 
-    promise: str
+    guarantee: str
     kind: Literal["always", "within", "reported"] = "always"
-    bound_s: float = 0.0
+    deadline_s: float = 0.0
     formula: str = ""
     why: str = ""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "promise", synonyms.canonical(self.promise))
+        object.__setattr__(self, "guarantee", synonyms.canonical(self.guarantee))
 
 
 @dataclass(frozen=True)
@@ -226,7 +227,7 @@ class ServerPort:
 
 RUN_S = 120.0
 """Default length of a run, in seconds."""
-BOOT_BOUND_S = 15.0
+BOOT_DEADLINE_S = 15.0
 """Default bound, in seconds, on the time from a server's start to its first `StateReport`."""
 
 
@@ -246,17 +247,17 @@ def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
     return LookupTimes(*map(max, zip(*map(msgspec.structs.astuple, times), strict=True)))
 
 
-def run_length_s(claims: Iterable[PromiseClaim], detect_s: float) -> float:
+def run_length_s(guarantees: Iterable[GuaranteeSpec], detect_s: float) -> float:
     """Suggest a value for `Timing.run_s`, for a system whose bounds depend on its settings.
 
     Args:
-        claims: The system's claims.  Each of a run's two recovery phases may take a third longer than their bounds.
+        guarantees: The system's claims.  Each of a run's two recovery phases may take a third longer than their bounds.
         detect_s: See `Timing.detect_s`.  The faults get twelve times as long.
 
     Returns:
         Seconds, rounded up to half a minute, and at least `RUN_S`.
     """
-    recovery_s = max((claim.bound_s for claim in claims), default=0.0) * 4 / 3
+    recovery_s = max((spec.deadline_s for spec in guarantees), default=0.0) * 4 / 3
     return max(RUN_S, 30.0 * math.ceil((2 * recovery_s + 12 * detect_s) / 30))
 
 
@@ -271,8 +272,8 @@ class Timing:
             Raft draws its timeouts between one and two times a setting.
         typical_boot_s: How long a server typically takes to start, if that is long.  A time limit has to leave room
             for that after a burst.
-        boot_bound_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer in
-            reach.  A run in which a server takes longer is not valid.
+        boot_deadline_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer
+            in reach.  A run in which a server takes longer is not valid.
         availability_s: How long a healthy majority may refuse writes by design, if that can exceed the bound of
             `convergence`.
         restart_s: From a cold start of all servers until clients can write.  A test's rolling restart leaves
@@ -287,7 +288,7 @@ class Timing:
     detect_s: float
     detection_s: float | None = None
     typical_boot_s: float = 0.0
-    boot_bound_s: float = BOOT_BOUND_S
+    boot_deadline_s: float = BOOT_DEADLINE_S
     restart_s: float = 0.0
     run_s: float = RUN_S
     lookups: LookupTimes = field(default_factory=LookupTimes)
@@ -371,14 +372,14 @@ class CandidateTraits:
     """What the candidates for a lease have in common.
 
     Attributes:
-        first_act_s: Maximum seconds from the start of the candidates to the first act.
-        prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
+        first_work_s: Maximum seconds from the start of the candidates to the first act.
+        prints_act_lines: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
         libraries: The candidates' programs and packages, each with its release or "".
         usual_hosts: The number of hosts for the store and the candidates, if the user names none.
     """
 
-    first_act_s: float = 0.0
-    prints_acts: bool = True
+    first_work_s: float = 0.0
+    prints_act_lines: bool = True
     libraries: Mapping[str, str] = field(default_factory=dict)
     usual_hosts: int = 0
 
@@ -389,7 +390,8 @@ class Profile:
 
     Attributes:
         name: One word.  Runs are named after it.
-        claims: The promises that have a bound or that the system does not make, and `linearizable-reads` if it does.
+        guarantees: The promises that have a bound or that the system does not make, and `linearizable-reads` if it
+            does.
         timing: How long it takes to notice a failure, and to start.
         title: The name that reports show, such as "Apache ZooKeeper".  Defaults to `name`.
         words: Its own words, which reports use: `RAFT`, or for example `Vocabulary.of(leader="primary")`.
@@ -420,7 +422,7 @@ class Profile:
     """
 
     name: str
-    claims: Sequence[PromiseClaim]
+    guarantees: Sequence[GuaranteeSpec]
     timing: Timing
     _: KW_ONLY
     title: str = ""
@@ -470,7 +472,7 @@ class DesignedExit:
     """An exit that is the system's design, such as that of a leader which has lost its quorum.
 
     The server is started again after a second, as a supervisor would do.  The exit does not break `no-crash` if one of
-    the `faults` is active on any host, or ended less than `Timing.boot_bound_s` ago.
+    the `faults` is active on any host, or ended less than `Timing.boot_deadline_s` ago.
 
     Attributes:
         faults: The kinds of fault that permit it, such as `("partition", "pause")`.
@@ -486,7 +488,9 @@ class DesignedExit:
     line: str = ""
 
     def __post_init__(self) -> None:
-        from onethrone.nemesis.faults import KINDS  # here, because a plug-in with kinds of its own imports this module
+        from onethrone.nemesis.faults import (
+            FAULT_TYPES,  # here, because a plug-in with kinds of its own imports this module
+        )
 
         if self.status is None and not self.line.strip():
             raise ValueError("an exit by design needs a status or a line, or it would excuse every crash")
@@ -494,9 +498,11 @@ class DesignedExit:
             raise ValueError(f"an exit by design needs a status from 0 to 255, not {self.status}")
         if isinstance(self.faults, str) or not self.faults:
             raise ValueError('an exit by design needs the faults that permit it, as in ["partition"]')
-        for kind in self.faults:
-            if kind not in KINDS:
-                raise ValueError(f"an exit by design names {kind!r}, which is no kind of fault; see `onethrone list`")
+        for fault_type in self.faults:
+            if fault_type not in FAULT_TYPES:
+                raise ValueError(
+                    f"an exit by design names {fault_type!r}, which is no kind of fault; see `onethrone list`"
+                )
 
 
 @dataclass(frozen=True)
@@ -664,7 +670,7 @@ class ServerSpec:
         own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
         hostname: The DNS name by which its peers know it, usually `Node.name`.  Empty if they use `Node.address`.
         client_port: Its port for clients, if that is not `Profile.client_port`.
-        user: The user that runs it and the commands that poll it, if not root.  `cut-clients` spares that user.
+        user: The user that runs it and the commands that poll it, if not root.  `isolate-clients` spares that user.
         unsupported_faults: The kinds of fault that do not apply, each with its reason.  Storms avoid them, and
             schedules must not use them.
         events: The events that can trigger a fault, by a name such as `elected`.  All servers need the same names.

@@ -28,8 +28,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
     Ensemble,
+    GuaranteeSpec,
     Profile,
-    PromiseClaim,
     ServerSpec,
     System,
     SystemSettings,
@@ -138,11 +138,11 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
     """The first profile, with claims and times that hold for all.  Servers may be upgraded from one to the others."""
     return dataclasses.replace(
         profiles[0],
-        claims=_weakest([profile.claims for profile in profiles]),
+        guarantees=_weakest([profile.guarantees for profile in profiles]),
         timing=dataclasses.replace(
             profiles[0].timing,
             availability_s=max(profile.timing.availability_s for profile in profiles),
-            boot_bound_s=max(profile.timing.boot_bound_s for profile in profiles),
+            boot_deadline_s=max(profile.timing.boot_deadline_s for profile in profiles),
             lookups=longest_lookups(profile.timing.lookups for profile in profiles),
             detection_s=min(profile.timing.silence_s for profile in profiles),
             snapshot_writes=max(profile.timing.snapshot_writes for profile in profiles),
@@ -187,18 +187,18 @@ def _common(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[dict[str,
     return {key: one[key] for key in keys}, {key: other[key] for key in keys}
 
 
-def _weakest(claims: Sequence[Sequence[PromiseClaim]]) -> tuple[PromiseClaim, ...]:
+def _weakest(guarantees: Sequence[Sequence[GuaranteeSpec]]) -> tuple[GuaranteeSpec, ...]:
     """The weakest claim for each promise, with the longest bound."""
-    by_promise: list[dict[str, PromiseClaim]] = [
-        {claim.promise: claim for claim in system_claims} for system_claims in claims
+    by_guarantee: list[dict[str, GuaranteeSpec]] = [
+        {spec.guarantee: spec for spec in system_specs} for system_specs in guarantees
     ]
     combined = []
-    for promise in dict.fromkeys(promise for system_claims in by_promise for promise in system_claims):
-        unmentioned = PromiseClaim(promise)
-        if catalog.is_opt_in(promise):
-            unmentioned = PromiseClaim(promise, "reported", why="not every system in the ensemble claims it")
-        candidates = [system_claims.get(promise, unmentioned) for system_claims in by_promise]
-        weakest = max(candidates, key=lambda claim: (_STRENGTH.index(claim.kind), claim.bound_s))
-        longest = max(candidates, key=lambda claim: claim.bound_s)
-        combined.append(dataclasses.replace(weakest, bound_s=longest.bound_s, formula=longest.formula))
+    for guarantee in dict.fromkeys(guarantee for system_specs in by_guarantee for guarantee in system_specs):
+        unmentioned = GuaranteeSpec(guarantee)
+        if catalog.is_opt_in(guarantee):
+            unmentioned = GuaranteeSpec(guarantee, "reported", why="not every system in the ensemble claims it")
+        candidates = [system_specs.get(guarantee, unmentioned) for system_specs in by_guarantee]
+        weakest = max(candidates, key=lambda spec: (_STRENGTH.index(spec.kind), spec.deadline_s))
+        longest = max(candidates, key=lambda spec: spec.deadline_s)
+        combined.append(dataclasses.replace(weakest, deadline_s=longest.deadline_s, formula=longest.formula))
     return tuple(combined)

@@ -78,7 +78,7 @@ class Onethrone:
     def profile(self) -> Profile:
         return Profile(
             "onethrone",
-            self._settings.bounds(),
+            self._settings.deadlines(),
             Timing(
                 detect_s=self._settings.detect_s,
                 detection_s=self._settings.detection_s,

@@ -251,7 +251,7 @@ class GroupCreated:
 
 @dataclass(frozen=True, slots=True)
 class CandidateReport:
-    """What a candidate for a lease did.  It becomes an op (docs/judging.md, "Leases").
+    """What a candidate for a lease did.  It becomes an op (docs/checking.md, "Leases").
 
     Attributes:
         at: The latest time at which it may have happened.

@@ -23,7 +23,7 @@ from onethrone.harness.systems.images import config
 from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.packages.program_cache import Tree
 from onethrone.harness.systems.reports import ServerReport
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 
 LOG = "service.log"
 ONLY_SERVERS = "it can only hit a server, not a service"
@@ -174,7 +174,7 @@ class WithServices:
 
     def __init__(self, system: System, hosts: Sequence[str]) -> None:
         self._system = system
-        only_servers = {name: ONLY_SERVERS for name, kind in KINDS.items() if not kind.hits_services}
+        only_servers = {name: ONLY_SERVERS for name, fault_type in FAULT_TYPES.items() if not fault_type.hits_services}
         self._services = {
             host: replace(spec, unsupported_faults={**spec.unsupported_faults, **only_servers})
             for host, spec in zip(hosts, system.profile().services, strict=False)

@@ -269,9 +269,9 @@ def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
 
 
 def _lease(status: RunStatus) -> list[Part]:
-    acting = status.acting
-    text = f"{join_with_and(acting)} act" if len(acting) > 1 else f"{acting[0] if acting else 'nobody'} acts"
-    return [("lease    ", DIM), (text, "" if len(acting) == 1 else YELLOW)]
+    working = status.working
+    text = f"{join_with_and(working)} act" if len(working) > 1 else f"{working[0] if working else 'nobody'} acts"
+    return [("lease    ", DIM), (text, "" if len(working) == 1 else YELLOW)]
 
 
 def _clients(status: RunStatus) -> list[Part]:

@@ -31,13 +31,13 @@ from onethrone.harness.common.leaders import Leadership, LeadershipEnd, Leadersh
 from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
 from onethrone.harness.common.roster import StatusChange
 from onethrone.harness.common.timeline import (
-    Acted,
     CandidateState,
     Event,
     FaultStep,
     InjectedFault,
     PhaseStart,
     Timeline,
+    WorkReported,
 )
 from onethrone.harness.common.transitions import Transition
 
@@ -93,7 +93,7 @@ def state_kind(state: Transition) -> str:
     return "" if state.role == "starting" else state.role.lower()
 
 
-_CANDIDATE_KINDS = {"acting": "leading", "waiting": "waiting", "paused": "waiting", "down": "down"}
+_CANDIDATE_KINDS = {"working": "leading", "waiting": "waiting", "paused": "waiting", "down": "down"}
 
 
 def _token(state: CandidateState) -> int | None:
@@ -107,7 +107,7 @@ class RunStatus:
         self.timeline = Timeline(window_ns=WINDOW_NS)
         self.name = self.system = self.seed = self.bug = ""
         self.verified = 0
-        self.kinds: Counter[str] = Counter()
+        self.fault_types: Counter[str] = Counter()
         """The number of verified faults, and their kinds."""
         self.clients: dict[str, Counter[str]] = {}
         """For each operation, the number of its ops of each type."""
@@ -177,7 +177,7 @@ class RunStatus:
     def _as_service(self, host: str) -> ServerStatus:
         run, state = self.timeline.run, self.timeline.services[host][-1]
         assert run is not None
-        role, name = "decider" if host in run.deciders else "service", run.services[host].name
+        role, name = "coordinator" if host in run.coordinators else "service", run.services[host].name
         return ServerStatus(host, run.sid(host), False, "" if name == host else name, state_kind(state), role)
 
     def _as_candidate(self, server: ServerStatus) -> ServerStatus:
@@ -201,14 +201,14 @@ class RunStatus:
         )
 
     @property
-    def acting(self) -> list[str]:
+    def working(self) -> list[str]:
         """The candidates that act now."""
-        return [host for host, server in self.servers.items() if server.role == "acting"]
+        return [host for host, server in self.servers.items() if server.role == "working"]
 
     @property
     def overlaps(self) -> int:
         """The number of leaderships that went on after a newer one had begun.  Only the verdict judges them."""
-        return max(self._overlaps, len(self.acting) - 1)
+        return max(self._overlaps, len(self.working) - 1)
 
     @property
     def overlaps_text(self) -> str:
@@ -280,9 +280,9 @@ class RunStatus:
                 self._log(op, "phase", self.phase_text)
             case Transition(host=host, role="down"):
                 self._log(op, "server", f"{host} is down")
-            case Acted(host):
+            case WorkReported(host):
                 self.timeline.lease_leaderships.forget(self.now - WINDOW_NS)
-                self._record_act(op, self.timeline.lease_leaderships.of(host)[-1])
+                self._record_work(op, self.timeline.lease_leaderships.of(host)[-1])
             case Transition(established=True, epoch=int(epoch), group=self.timeline.group):
                 self.epochs.add(epoch)
             case LeadershipStart(leadership) if self.timeline.lease or leadership.group == self.timeline.group:
@@ -306,7 +306,7 @@ class RunStatus:
         else:
             self._log(op, "server", f"{leadership.host} serves as the store")
 
-    def _record_act(self, op: Op, leadership: LeaseLeadership) -> None:
+    def _record_work(self, op: Op, leadership: LeaseLeadership) -> None:
         """Acts are folded, so an overlap shows only with the old holder's next op."""
         if leadership.spans[0].op == op.index:
             token = "" if leadership.token is None else f" with token {leadership.token}"
@@ -323,10 +323,10 @@ class RunStatus:
         fault, error = event.fault, op.error or "no reason given"
         if (event.step, event.type, fault.outcome) == ("start", "ok", "verified") and not fault.is_load:
             self.verified += 1
-            self.kinds[fault.kind] += 1
-        elif (event.step, event.type, fault.outcome) == ("stop", "ok", "verified") and fault.met_nothing:
+            self.fault_types[fault.type] += 1
+        elif (event.step, event.type, fault.outcome) == ("stop", "ok", "verified") and fault.had_no_effect:
             self.verified -= 1
-            self.kinds -= Counter([fault.kind])
+            self.fault_types -= Counter([fault.type])
         texts = {
             ("start", "ok"): f"of {', '.join(fault.targets)}",
             ("start", "fail"): f"did not happen: {error}",

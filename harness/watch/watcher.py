@@ -22,14 +22,14 @@ from pathlib import Path
 from typing import BinaryIO
 
 from onethrone.checker import catalog
-from onethrone.checker.damage import worst_first
 from onethrone.checker.facts.loading import tabulate
 from onethrone.checker.facts.record import Record
 from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, decode
+from onethrone.checker.impact import worst_first
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import InvalidValue
-from onethrone.checker.verdict import check_promises
+from onethrone.checker.verdict import check_guarantees
 from onethrone.harness.watch.status import RunStatus
 
 ORDER_NS = 2 * 1_000_000_000
@@ -45,7 +45,7 @@ class LiveChecker:
         """Why the checker has stopped; empty while it runs."""
         self._record: Record | None = None
         self._found: list[Violation] = []
-        self._judged_ops = 0
+        self._checked_ops = 0
         self._due = 0.0
         """When the history may be judged again, by `time.monotonic`."""
 
@@ -60,21 +60,21 @@ class LiveChecker:
     @property
     def violations(self) -> list[Violation]:
         """The violations that no later report can refute, in the order of time."""
-        return [violation for violation in self._judge() if not _is_refutable(violation)]
+        return [violation for violation in self._find_violations() if not _is_refutable(violation)]
 
     @property
     def suspected(self) -> list[Violation]:
         """The violations that rest on missing reports, in the order of time."""
-        return [violation for violation in self._judge() if _is_refutable(violation)]
+        return [violation for violation in self._find_violations() if _is_refutable(violation)]
 
-    def _judge(self) -> list[Violation]:
+    def _find_violations(self) -> list[Violation]:
         record = self._record
-        if record is not None and len(record) > self._judged_ops and (record.end or time.monotonic() >= self._due):
-            self._judged_ops, self._due = len(record), time.monotonic() + len(record) // OPS_PER_S
+        if record is not None and len(record) > self._checked_ops and (record.end or time.monotonic() >= self._due):
+            self._checked_ops, self._due = len(record), time.monotonic() + len(record) // OPS_PER_S
             record.known_until = record.last.time - ORDER_NS
             with self._catching():
-                promises = catalog.promises_of(record.run.election).values()
-                results, _ = check_promises(tabulate(record, record.run), promises)
+                guarantees = catalog.guarantees_of(record.run.election).values()
+                results, _ = check_guarantees(tabulate(record, record.run), guarantees)
                 self._found = sorted(worst_first(results.values()), key=lambda violation: violation.time)
         return self._found
 
@@ -101,7 +101,7 @@ class LiveChecker:
 
 
 def _is_refutable(violation: Violation) -> bool:
-    return violation.since is not None or violation.promise in ("evidence", "no-crash")
+    return violation.since is not None or violation.guarantee in ("evidence", "no-crash")
 
 
 class HistoryWatcher:

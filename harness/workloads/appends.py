@@ -45,9 +45,9 @@ class Appends:
 
     def generate(self, rng: random.Random) -> tuple[str, list[Any]]:
         """Returns the `f` and the value of the next `invoke`."""
-        draw = rng.random()
-        if draw < READS:
-            return self.next_read(rng.randint(1, EARLIER_KEYS) if draw < EARLIER_READS else 0)
+        generate = rng.random()
+        if generate < READS:
+            return self.next_read(rng.randint(1, EARLIER_KEYS) if generate < EARLIER_READS else 0)
         return self.next_append()
 
     def next_read(self, keys_back: int = 0) -> tuple[str, list[Any]]:

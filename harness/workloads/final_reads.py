@@ -90,14 +90,14 @@ class FinalReads:
             for host in list(self._problems):
                 if (remaining_s := deadline - time.monotonic()) > 0:
                     self._attempt(host, min(remaining_s, max(ATTEMPT_S, remaining_s / len(self._problems))))
-            unread = {host: problem for host, problem in self._problems.items() if not self._is_excused(host)}
+            unread = {host: problem for host, problem in self._problems.items() if not self._may_stay_unread(host)}
             if not unread or time.monotonic() >= deadline:
                 return unread
             if self._gaps and self._marker is None:
                 self._marker = self._write_marker(deadline)
             time.sleep(min(RETRY_PAUSE_S, self._patience_s / 10))
 
-    def _is_excused(self, host: str) -> bool:
+    def _may_stay_unread(self, host: str) -> bool:
         return self._leader_reads and host in self._refusing and len(self._problems) == len(self._hosts) - 1
 
     def _attempt(self, host: str, deadline_s: float) -> None:

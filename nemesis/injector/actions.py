@@ -1,9 +1,9 @@
 """Actions: what faults do to this host.  There is one class for each request (`do`) that starts a fault.
 
-The model.  A kind of fault builds requests (`Kind.requests`), and an action applies them.  For each fault an action
-holds something here: firewall rules, servers that are down or paused, a skewed clock.  An action registers itself
-under its `do`, and several kinds may share one.  Every request has `do` and `fault`; the docstring of each action
-lists the other fields.  The rules:
+The model.  A kind of fault builds requests (`FaultType.requests`), and an action applies them.  For each fault an
+action holds something here: firewall rules, servers that are down or paused, a skewed clock.  An action registers
+itself under its `do`, and several kinds may share one.  Every request has `do` and `fault`; the docstring of each
+action lists the other fields.  The rules:
 
 1.  `apply` returns the evidence once it has read back that the fault is in effect.  Before it changes anything, it
     sends the watchdog what would have to be undone.

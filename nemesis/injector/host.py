@@ -14,7 +14,7 @@ from onethrone.nemesis.injector.disk.state_files import StateFileWatcher
 from onethrone.nemesis.injector.disk.volume import Volume, unmount
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
-from onethrone.nemesis.injector.network.names import Names
+from onethrone.nemesis.injector.network.dns_control import DnsControl
 from onethrone.nemesis.injector.server.attached import AttachedServer
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.triggers import Later, Triggers
@@ -42,7 +42,7 @@ class Host:
         self.data_copies = os.path.join(folder, "data-copies")
         """The folder for copies of the server's data (`nemesis.injector.data_faults`)."""
         self.clock = ShiftedClock()
-        self.names = Names()
+        self.names = DnsControl()
         self.triggers = Triggers(later)
         self.state_files = StateFileWatcher()
         self.servers: dict[str, ServerProcess] = {}

@@ -3,7 +3,7 @@
     load("half-quorum")  ->  the class, to be used in place of `Server`
 
 A file's class `Bug` is a subclass of `Server` that overrides as little as possible.  Beside it stand `ORIGIN`, the
-issues or papers that the bug is known from, and `PROMISE`, the promise that it must break.  The docstring says in
+issues or papers that the bug is known from, and `GUARANTEE`, the promise that it must break.  The docstring says in
 its first line what is wrong, and then what comes of it.  A bug may break other promises as well.  `RARE = True`
 flags a bug that takes many hundreds of seeds, or thousands.
 """
@@ -24,7 +24,7 @@ class PlantedBug(NamedTuple):
     server: Type[Server]
     description: str
     origin: Tuple[str, ...]
-    promise: str
+    guarantee: str
     rare: bool
 
 
@@ -38,7 +38,7 @@ def info(name: str) -> PlantedBug:
         raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
     module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
     description = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
-    return PlantedBug(name, module.Bug, description, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
+    return PlantedBug(name, module.Bug, description, module.ORIGIN, module.GUARANTEE, getattr(module, "RARE", False))
 
 
 def load(name: str) -> Type[Server]:

@@ -8,7 +8,7 @@ from onethrone.node.protocol.events import Durable
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("NodeDB-Lab/nodedb#161", "ktoso/akka-raft#62")
-PROMISE = "epochs"
+GUARANTEE = "epochs"
 
 
 class Bug(Server):

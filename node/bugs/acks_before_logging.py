@@ -11,7 +11,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Txn
 
 ORIGIN = ("ZOOKEEPER-4785", "NodeDB-Lab/nodedb#161")
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

@@ -6,7 +6,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-335", "Junqueira, Reed, Serafini: Zab (DSN 2011), section IV")
-PROMISE = "leader-history"
+GUARANTEE = "leader-history"
 
 
 class Bug(Server):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZooKeeper 3.8: a minute's maxNotificationInterval in FastLeaderElection.lookForLeader",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

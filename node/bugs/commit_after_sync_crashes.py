@@ -10,7 +10,7 @@ from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-4394",)
-PROMISE = "no-crash"
+GUARANTEE = "no-crash"
 
 
 class Bug(Server):

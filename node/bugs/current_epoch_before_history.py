@@ -9,7 +9,7 @@ from __future__ import annotations
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-4643", "ZOOKEEPER-4646", "ZOOKEEPER-4785")
-PROMISE = "durability"
+GUARANTEE = "durability"
 RARE = True
 
 

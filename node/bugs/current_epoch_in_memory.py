@@ -12,7 +12,7 @@ from onethrone.node.protocol.events import Durable
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1653", "wenweihu86/raft-java#57")
-PROMISE = "epochs"
+GUARANTEE = "epochs"
 
 
 class Bug(Server):

@@ -9,7 +9,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import DIFF, TRUNC
 
 ORIGIN = ("ZOOKEEPER-1154", "ZOOKEEPER-1156")
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

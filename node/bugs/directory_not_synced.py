@@ -6,7 +6,7 @@ from onethrone.node.protocol.core import UNSYNCED_DIRECTORY
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("etcd-io/etcd#6368", "ClickHouse/ClickHouse#111339")
-PROMISE = "stored"
+GUARANTEE = "stored"
 
 
 class Bug(Server):

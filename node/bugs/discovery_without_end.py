@@ -5,7 +5,7 @@ from __future__ import annotations
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1191", "camunda/camunda#1068")
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -9,7 +9,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import LEADING
 
 ORIGIN = ("ZOOKEEPER-1732", "ZOOKEEPER-1805", "ZOOKEEPER-1817")
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -10,7 +10,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-335", "ZOOKEEPER-1081", "ZOOKEEPER-1082")
-PROMISE = "unique-leader"
+GUARANTEE = "unique-leader"
 
 
 class Bug(Server):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("nats-io/nats-server#7698", "etcd-io/etcd#2461", "microsoft/CCF#8094")
-PROMISE = "votes"
+GUARANTEE = "votes"
 
 
 class Bug(Server):

@@ -10,7 +10,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1343",)
-PROMISE = "unique-leader"
+GUARANTEE = "unique-leader"
 
 
 class Bug(Server):

@@ -6,7 +6,7 @@ from onethrone.node.protocol.core import UNSYNCED_EPOCHS
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("deven96/ahnlich#387", "robustmq/robustmq#2039")
-PROMISE = "stored"
+GUARANTEE = "stored"
 
 
 class Bug(Server):

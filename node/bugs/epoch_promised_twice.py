@@ -8,7 +8,7 @@ from __future__ import annotations
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("camunda/camunda#5356", "eliben/raft#27")
-PROMISE = "votes"
+GUARANTEE = "votes"
 
 
 class Bug(Server):

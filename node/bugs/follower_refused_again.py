@@ -13,7 +13,7 @@ from onethrone.node.protocol.leader import LeaderState, LearnerHandler
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#2419",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -11,7 +11,7 @@ from onethrone.node.protocol.events import Durable, StoreEpoch
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("bakwc/PySyncObj#202", "NodeDB-Lab/nodedb#161", "wenweihu86/raft-java#57", "ZOOKEEPER-335")
-PROMISE = "epochs"
+GUARANTEE = "epochs"
 
 
 class Bug(Server):

@@ -10,7 +10,7 @@ from typing import Collection
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("the off-by-one of QuorumMaj.containsQuorum, written as >= with integer division",)
-PROMISE = "evidence"
+GUARANTEE = "evidence"
 
 
 class Bug(Server):

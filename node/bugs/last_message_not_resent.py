@@ -13,7 +13,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Notification
 
 ORIGIN = ("ZOOKEEPER-481",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -12,7 +12,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Ballot
 
 ORIGIN = ("ZOOKEEPER-131",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

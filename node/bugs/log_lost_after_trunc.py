@@ -9,7 +9,7 @@ from onethrone.node.protocol.events import AppendTxns, Durable, Effect, Truncate
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1489",)
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

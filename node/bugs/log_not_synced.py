@@ -6,7 +6,7 @@ from onethrone.node.protocol.core import UNSYNCED_LOG
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("nats-io/nats-server#7564", "nats-io/nats-server#7567")
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

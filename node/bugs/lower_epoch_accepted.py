@@ -9,7 +9,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#685", "ZOOKEEPER-335")
-PROMISE = "epochs"
+GUARANTEE = "epochs"
 RARE = True
 
 

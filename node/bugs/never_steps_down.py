@@ -7,7 +7,7 @@ from typing import Set
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1294", "ZOOKEEPER-1450", "ZOOKEEPER-2247")
-PROMISE = "stepping-down"
+GUARANTEE = "stepping-down"
 
 
 class Bug(Server):

@@ -15,7 +15,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Txn
 
 ORIGIN = ("ZOOKEEPER-3911", "ZOOKEEPER-4262")
-PROMISE = "durability"
+GUARANTEE = "durability"
 RARE = True
 
 

@@ -12,7 +12,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Address
 
 ORIGIN = ("ZOOKEEPER-822", "ZOOKEEPER-3756")
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

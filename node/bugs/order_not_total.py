@@ -11,7 +11,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
 
 ORIGIN = ("ZOOKEEPER-1419",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 RARE = True
 
 

@@ -7,7 +7,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Txn
 
 ORIGIN = ("ZOOKEEPER-1319", "ZOOKEEPER-962")
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

@@ -9,7 +9,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("Ongaro: Consensus: Bridging Theory and Practice (2014), chapter 10",)
-PROMISE = "availability"
+GUARANTEE = "availability"
 
 
 class Bug(Server):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#3415",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

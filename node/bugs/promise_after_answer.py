@@ -9,7 +9,7 @@ from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("NodeDB-Lab/nodedb#161", "ZOOKEEPER-1291")
-PROMISE = "stored"
+GUARANTEE = "stored"
 
 
 class Bug(Server):

@@ -10,7 +10,7 @@ from typing import Any, Dict, Optional
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("etcd-io/etcd#2461", "ktoso/akka-raft#56", "camunda/camunda#5368", "microsoft/CCF#8094")
-PROMISE = "epochs"
+GUARANTEE = "epochs"
 
 
 class Bug(Server):

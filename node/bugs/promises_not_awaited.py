@@ -7,7 +7,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1192",)
-PROMISE = "evidence"
+GUARANTEE = "evidence"
 
 
 class Bug(Server):

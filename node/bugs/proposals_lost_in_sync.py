@@ -7,7 +7,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import PROPOSAL, QuorumPacket
 
 ORIGIN = ("ZOOKEEPER-962",)
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

@@ -10,7 +10,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import LEADING
 
 ORIGIN = ("ZOOKEEPER-1291",)
-PROMISE = "epochs"
+GUARANTEE = "epochs"
 
 
 class Bug(Server):

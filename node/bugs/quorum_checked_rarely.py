@@ -8,7 +8,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("sofastack/sofa-jraft#34", "hashicorp/raft#108", "tikv/tikv#964")
-PROMISE = "stepping-down"
+GUARANTEE = "stepping-down"
 
 
 class Bug(Server):

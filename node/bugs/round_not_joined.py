@@ -9,7 +9,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Notification
 
 ORIGIN = ("ZOOKEEPER-275",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -9,7 +9,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-3240", "camunda/camunda#4656")
-PROMISE = "stepping-down"
+GUARANTEE = "stepping-down"
 
 
 class Bug(Server):

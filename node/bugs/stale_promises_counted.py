@@ -10,7 +10,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("eliben/raft#27", "xnnyygn/xraft#33")
-PROMISE = "unique-leader"
+GUARANTEE = "unique-leader"
 
 
 class Bug(Server):

@@ -6,7 +6,7 @@ from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1264", "ZOOKEEPER-1551")
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

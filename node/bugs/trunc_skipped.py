@@ -6,7 +6,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import DIFF, TRUNC
 
 ORIGIN = ("ZOOKEEPER-3701",)
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

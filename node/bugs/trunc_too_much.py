@@ -6,7 +6,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import TRUNC
 
 ORIGIN = ("ZOOKEEPER-1156",)
-PROMISE = "durability"
+GUARANTEE = "durability"
 
 
 class Bug(Server):

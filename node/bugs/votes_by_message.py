@@ -14,7 +14,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Ballot
 
 ORIGIN = ("ktoso/akka-raft#45", "microsoft/coyote-samples#8", "butaneprotocol/oracles#18")
-PROMISE = "evidence"
+GUARANTEE = "evidence"
 
 
 class Bug(Server):

@@ -11,7 +11,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
 
 ORIGIN = ("ZOOKEEPER-596", "Ongaro, Ousterhout: Raft (USENIX ATC 2014), section 5.4.1")
-PROMISE = "leader-history"
+GUARANTEE = "leader-history"
 
 
 class Bug(Server):

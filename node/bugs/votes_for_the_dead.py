@@ -9,7 +9,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
 
 ORIGIN = ("ZOOKEEPER-569",)
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -10,7 +10,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
 
 ORIGIN = ("ZOOKEEPER-2845", "ZOOKEEPER-596")
-PROMISE = "convergence"
+GUARANTEE = "convergence"
 
 
 class Bug(Server):

@@ -9,7 +9,7 @@ from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-790",)
-PROMISE = "durability"
+GUARANTEE = "durability"
 RARE = True
 
 

@@ -33,7 +33,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background
 logging.getLogger("onethrone").addHandler(Watcher())
 states = [state()]
 try:
-    onethrone.run(settings={"tick_ms": 500}, schedule=[{"kind": "pause", "targets": "leader", "for_s": 500}])
+    onethrone.run(settings={"tick_ms": 500}, schedule=[{"type": "pause", "targets": "leader", "for_s": 500}])
 except KeyboardInterrupt as interrupt:
     assert len(states) > 5 and all(other == states[0] for other in [*states, state()])
     print(interrupt)
@@ -62,7 +62,7 @@ def test_logs_of_runs_reach_the_callers_handlers_only_at_its_level(
 
 @pytest.mark.lab
 @pytest.mark.slow
-def test_a_silent_run_is_healed_and_judged_before_ctrl_c_reaches_its_caller(tmp_path: Path) -> None:
+def test_a_silent_run_is_healed_and_checked_before_ctrl_c_reaches_its_caller(tmp_path: Path) -> None:
     history = tmp_path / "results/current/history.jsonl"
     with subprocess.Popen(
         [sys.executable, "-c", CALLER], cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

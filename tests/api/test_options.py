@@ -26,7 +26,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.options import plan_of
 from tests.support.paths import SCHEDULES
 
-KILL = {"kind": "kill", "targets": "leader"}
+KILL = {"type": "kill", "targets": "leader"}
 
 
 @pytest.fixture(autouse=True)
@@ -88,9 +88,9 @@ def test_a_bare_schedule_gets_a_lab_of_its_size() -> None:
 
 
 def test_python_values_mean_what_the_texts_of_flags_mean() -> None:
-    values = plan(seed=0, settings={"tick_ms": 300, "reads": "sync"}, kinds=["kill", "pause"], never=None)
-    assert values == plan(seed=0, settings=["tick_ms=300", "reads=sync"], kinds="kill, pause")
-    assert (values.seed, values.nemesis.kinds) == (0, ("kill", "pause"))
+    values = plan(seed=0, settings={"tick_ms": 300, "reads": "sync"}, faults=["kill", "pause"], never=None)
+    assert values == plan(seed=0, settings=["tick_ms=300", "reads=sync"], faults="kill, pause")
+    assert (values.seed, values.nemesis.faults) == (0, ("kill", "pause"))
     assert values.system_settings != plan(seed=0).system_settings
 
 
@@ -123,12 +123,12 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
         ({"system": "etdc"}, "system: there is no 'etdc'"),
         ({"store": "etcd"}, "`store` needs `candidate`"),
         ({"repeat": "times"}, "repeat: there is no schedule to repeat"),
-        ({"schedule": [KILL], "kinds": ["pause"]}, "schedule: none of its faults is of the kind pause"),
+        ({"schedule": [KILL], "faults": ["pause"]}, "schedule: none of its faults is of the kind pause"),
         ({"hosts": ["a", "b", "c"]}, "add yes_i_own_these_hosts=True"),
         ({"results": "/dev/null/runs"}, "choose another `results`"),
         ({"schedule": "gone.json"}, "`schedule` gone.json: there is no such file"),
         ({"plan": "empty.toml"}, "or use `hosts`"),
-        ({"kinds": ["host-clock"]}, "add allow_host_clock=True"),
+        ({"faults": ["host-clock"]}, "add allow_host_clock=True"),
         ({"pypi": ["redis"]}, "`pypi` needs `store` and `candidate`"),
         ({"system": "etcd", "lease_time_s": 3}, "`lease_time_s` does not go with the system etcd"),
         ({"system": "zookeeper@3.9.4"}, "releases are not fetched"),

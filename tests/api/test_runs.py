@@ -16,7 +16,7 @@ from onethrone.errors import UsageError
 from tests.journeys import command
 from tests.support.paths import ROOT
 
-KILL = {"kind": "kill", "targets": "leader", "until": "converged"}
+KILL = {"type": "kill", "targets": "leader", "until": "converged"}
 
 
 @pytest.fixture(autouse=True)
@@ -36,7 +36,7 @@ def history(run: onethrone.Run) -> bytes:
 def test_a_run_tells_who_lost_the_lead_and_why(killed: onethrone.Run) -> None:
     first, second = killed.elections
     (kill, *_) = (op for op in killed.ops() if op.process == "nemesis")
-    assert (killed.valid, killed.violations, killed.unknown, killed.seed) == (True, [], [], 2)
+    assert (killed.valid, killed.violations, killed.inconclusive, killed.seed) == (True, [], [], 2)
     assert (first.old_leader, [first.new_leader]) == (None, kill.value["hosts"])
     assert (second.old_leader, second.epoch, second.cause, second.fault) == (first.new_leader, 2, "killed", "f1")
     assert kill.time / 1e9 < second.start_s < second.start_s + second.duration_s < kill.time / 1e9 + 2
@@ -51,11 +51,11 @@ def test_its_command_and_its_folder_repeat_a_run_also_in_another_thread(killed: 
     assert (again / "history.jsonl").read_bytes() == history(killed) == history(in_thread)
 
 
-def test_unknown_does_not_pass_an_assertion() -> None:
+def test_inconclusive_does_not_pass_an_assertion() -> None:
     run = onethrone.simulate(seed=1, servers=3, schedule=[])
     assert run.valid == "unknown"
     assert not run.valid
-    assert ("no-fault" in [reason.code for reason in run.unknown], run.warnings) == (True, [])
+    assert ("no-fault" in [reason.code for reason in run.inconclusive], run.warnings) == (True, [])
 
 
 def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -> None:
@@ -68,9 +68,9 @@ def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -
         assert onethrone.load(folder).valid == "unknown"
 
 
-def test_check_needs_a_list_of_promises(killed: onethrone.Run) -> None:
-    with pytest.raises(UsageError, match="promises: needs a list"):
-        onethrone.check(killed, promises="module:promise")
+def test_check_needs_a_list_of_guarantees(killed: onethrone.Run) -> None:
+    with pytest.raises(UsageError, match="guarantees: needs a list"):
+        onethrone.check(killed, guarantees="module:promise")
 
 
 def test_a_bare_history_is_a_run_too(killed: onethrone.Run) -> None:
@@ -118,4 +118,4 @@ def test_the_reference_lists_every_name_and_its_example_runs(capsys: pytest.Capt
     assert not hasattr(onethrone, "simulator")
     (example,) = (code for code in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "simulate(" in code)
     exec(example, {})
-    assert re.findall(r" was (\S+);", capsys.readouterr().out) == ["killed", "cut-off"]
+    assert re.findall(r" was (\S+);", capsys.readouterr().out) == ["killed", "isolated"]

@@ -42,7 +42,7 @@ def find_and_save(name: str, folder: Path, log: Callable[[str], None]) -> bool:
         return False
     run = SweepSpec(search.servers, bug=name).recipe(search.seed).run()
     source = SourceRun(
-        run.schedule, run.seed, run.servers, bug=name, broken=(search.promise,), parameters=run.parameters
+        run.schedule, run.seed, run.servers, bug=name, violated=(search.guarantee,), parameters=run.parameters
     )
     log(f"{name}: {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core; " + _shrink_and_save(source, folder))
     return True
@@ -51,7 +51,7 @@ def find_and_save(name: str, folder: Path, log: Callable[[str], None]) -> bool:
 def shrink_further(name: str, folder: Path, log: Callable[[str], None]) -> bool:
     """Shrinks the saved case further; False: it does not fail any more.  Raises UsageError: there is none."""
     old = cases.load(folder / f"{name}.json")
-    source = SourceRun(old.schedule, old.seed, old.servers, old.settings, name, (old.promise,), old.parameters)
+    source = SourceRun(old.schedule, old.seed, old.servers, old.settings, name, (old.guarantee,), old.parameters)
     try:
         log(f"{name}: " + _shrink_and_save(source, folder))
     except UsageError as error:
@@ -64,12 +64,12 @@ def _shrink_and_save(source: SourceRun, folder: Path) -> str:
     """Shrink the case, save it unless the saved one is smaller, and describe the outcome."""
     assert source.schedule is not None
     file = folder / f"{source.bug}.json"
-    new, predicate, _ = smallest(source, source.broken[0], runs_max=RUNS_MAX, log=lambda text: None)
+    new, predicate, _ = smallest(source, source.violated[0], runs_max=RUNS_MAX, log=lambda text: None)
     faults = plural(len(source.schedule.faults), "fault")
     outcome = f"{faults} -> {len(new.schedule.faults)} in {plural(predicate.runs, 'run')}"
     with contextlib.suppress(UsageError):
         old = cases.load(file)
-        if old.promise in old.run().broken and not old.run("").broken and _size(old) <= _size(new):
+        if old.guarantee in old.run().violated and not old.run("").violated and _size(old) <= _size(new):
             new, outcome = old, f"{outcome}: the saved case has {len(old.schedule.faults)}"
     file.write_text(new.to_json(), encoding="utf-8")
     return outcome
@@ -101,7 +101,12 @@ def page(folder: Path) -> str:
     ]
     for name in bugs.names():
         bug = bugs.info(name)
-        cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.description, "; ".join(bug.origin), f"`{bug.promise}`"]
+        cells = [
+            f"`{name}`{' (rare)' if bug.rare else ''}",
+            bug.description,
+            "; ".join(bug.origin),
+            f"`{bug.guarantee}`",
+        ]
         cells.append(_size_cells(folder, name))
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"

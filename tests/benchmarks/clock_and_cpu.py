@@ -95,7 +95,7 @@ def main(system: str) -> None:
     def show(size: str, asked: float, measured: float) -> None:
         print(json.dumps({"system": system, "size": size, "asked": asked, "measured": round(measured, 1)}), flush=True)
 
-    with onethrone.Cluster(system, hosts="lab:3", kinds=["clock", "cpu-throttle", "pause"]) as cluster:
+    with onethrone.Cluster(system, hosts="lab:3", faults=["clock", "cpu-throttle", "pause"]) as cluster:
         server = Server(cluster, system)
         for percent, period_ms in ((50, 100), (20, 500)):
             with cluster.fault("cpu-throttle", server.host, percent=percent, period_ms=period_ms):

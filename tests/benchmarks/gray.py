@@ -29,25 +29,25 @@ SYSTEMS = (
 )
 
 FAULTS: dict[str, dict[str, Any]] = {
-    "the leader receives nothing": {"kind": "partition", "targets": "leader", "shape": "deaf"},
-    "the leader sends nothing": {"kind": "partition", "targets": "leader", "shape": "mute"},
-    "a follower receives nothing": {"kind": "partition", "targets": "follower", "shape": "deaf"},
-    "the leader's link to one follower is cut": {"kind": "partition", "targets": "leader", "shape": "link"},
-    "the leader receives nothing on one port": {"kind": "cut-port", "targets": "leader", "shape": "deaf"},
-    "the leader's links flap": {"kind": "flap", "targets": "leader", "cut_ms": 800, "whole_ms": 400},
-    "a follower's links flap": {"kind": "flap", "targets": "follower", "cut_ms": 3000, "whole_ms": 400},
-    "the leader's links lose 40 %": {"kind": "loss", "targets": "leader", "percent": 40},
-    "the leader's links carry 1 kB/s": {"kind": "slow", "targets": "leader", "bytes_per_s": 1000},
-    "the leader's packets are held": {"kind": "hold", "targets": "leader", "shape": "mute"},
-    "the leader's clock is frozen": {"kind": "clock", "targets": "leader", "change": "freeze"},
-    "a follower's clock runs 4 times as fast": {"kind": "clock", "targets": "follower", "change": "skew", "rate": 4},
-    "the leader's disk is full": {"kind": "disk-full", "targets": "leader"},
-    "the leader's syncs take 500 ms": {"kind": "disk-slow", "targets": "leader", "delay_ms": 500},
-    "the leader's syncs hang": {"kind": "disk-slow", "targets": "leader", "delay_ms": 600_000},
-    "the leader's syncs fail": {"kind": "disk-failing", "targets": "leader"},
-    "the leader's links take 500 ms": {"kind": "delay", "targets": "leader", "delay_ms": 500},
-    "the leader's links damage 30 %": {"kind": "corrupt", "targets": "leader", "percent": 30},
-    "the leader gets 2 % of its time": {"kind": "cpu-throttle", "targets": "leader", "percent": 2, "period_ms": 500},
+    "the leader receives nothing": {"type": "partition", "targets": "leader", "shape": "deaf"},
+    "the leader sends nothing": {"type": "partition", "targets": "leader", "shape": "mute"},
+    "a follower receives nothing": {"type": "partition", "targets": "follower", "shape": "deaf"},
+    "the leader's link to one follower is cut": {"type": "partition", "targets": "leader", "shape": "link"},
+    "the leader receives nothing on one port": {"type": "partition-port", "targets": "leader", "shape": "deaf"},
+    "the leader's links flap": {"type": "flap", "targets": "leader", "cut_ms": 800, "whole_ms": 400},
+    "a follower's links flap": {"type": "flap", "targets": "follower", "cut_ms": 3000, "whole_ms": 400},
+    "the leader's links lose 40 %": {"type": "loss", "targets": "leader", "percent": 40},
+    "the leader's links carry 1 kB/s": {"type": "slow", "targets": "leader", "bytes_per_s": 1000},
+    "the leader's packets are held": {"type": "hold", "targets": "leader", "shape": "mute"},
+    "the leader's clock is frozen": {"type": "clock", "targets": "leader", "change": "freeze"},
+    "a follower's clock runs 4 times as fast": {"type": "clock", "targets": "follower", "change": "skew", "rate": 4},
+    "the leader's disk is full": {"type": "disk-full", "targets": "leader"},
+    "the leader's syncs take 500 ms": {"type": "disk-slow", "targets": "leader", "delay_ms": 500},
+    "the leader's syncs hang": {"type": "disk-slow", "targets": "leader", "delay_ms": 600_000},
+    "the leader's syncs fail": {"type": "disk-failing", "targets": "leader"},
+    "the leader's links take 500 ms": {"type": "delay", "targets": "leader", "delay_ms": 500},
+    "the leader's links damage 30 %": {"type": "corrupt", "targets": "leader", "percent": 30},
+    "the leader gets 2 % of its time": {"type": "cpu-throttle", "targets": "leader", "percent": 2, "period_ms": 500},
 }
 
 
@@ -56,20 +56,22 @@ def try_fault(system: str, fault: dict[str, Any], results: Path) -> str:
     with ExitStack() as resources:
         plan, _ = plan_of({"system": system, "hosts": "lab:3"}, resources, dry_run=True)
     profile, server = system_of(plan).profile(), system_of(plan).server(host_names(plan)[0])
-    if fault["kind"] in server.unsupported_faults:
+    if fault["type"] in server.unsupported_faults:
         return "refused"
-    bound_s = next(claim.bound_s for claim in profile.claims if claim.promise == "convergence")
-    port = {"port": next(port.number for port in profile.ports if port.peers)} if fault["kind"] == "cut-port" else {}
-    run = onethrone.run(system, hosts="lab:3", schedule=[fault | port | {"for": 1.5 * bound_s + 3}], results=results)
+    deadline_s = next(spec.deadline_s for spec in profile.guarantees if spec.guarantee == "convergence")
+    port = (
+        {"port": next(port.number for port in profile.ports if port.peers)} if fault["type"] == "partition-port" else {}
+    )
+    run = onethrone.run(system, hosts="lab:3", schedule=[fault | port | {"for": 1.5 * deadline_s + 3}], results=results)
     click.echo(f"{run.folder}: {fault}: {run.summary}\n")
     ops = list(read(run.folder))
     start, stop = (op.time for op in ops if op.process == "nemesis" and op.type == "ok")
     writes = [op.time for op in ops if (op.f, op.type) == ("create", "ok") and start < op.time < stop]
     gap_s = max(later - earlier for earlier, later in pairwise([start, *writes, stop])) / 1e9
     violations = [*run.verdict.violations, *run.verdict.known_limits]
-    if during := sorted({violation.promise for violation in violations if violation.time <= stop}):
+    if during := sorted({violation.guarantee for violation in violations if violation.time <= stop}):
         return f"**no**: {', '.join(during)}"
-    after = f"; then {', '.join(run.verdict.broken)}" if violations else "" if run.valid else "; unknown"
+    after = f"; then {', '.join(run.verdict.violated)}" if violations else "" if run.valid else "; unknown"
     return f"{gap_s:.1f} s{after}"
 
 

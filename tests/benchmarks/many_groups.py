@@ -2,7 +2,7 @@
 
 Ten minutes of a run of five servers are simulated, with servers killed and paused, and told as a run of `GROUPS`
 groups: in each, the servers do what they did in the simulation, a little later.  Every twentieth state comes with an
-error that the system reported.  A longer history is these ten minutes over and over (`tests.benchmarks.night`).
+error that the system reported.  A longer history is these ten minutes over and over (`tests.benchmarks.long_history`).
 
     write(path, 3_000_000)      # some 7 hours
 """
@@ -20,7 +20,7 @@ from onethrone.checker.history import Op, encode
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from tests.benchmarks.night import STRETCH_S, Later
+from tests.benchmarks.long_history import STRETCH_S, Later
 
 GROUPS = 40
 COMPLAINTS_EVERY = 20
@@ -28,7 +28,7 @@ COMPLAINTS_EVERY = 20
 
 def write(path: Path, states: int) -> Counter[str]:
     """Writes a history of at least so many states; returns how many there are of each `f`."""
-    parameters = SimulationParameters(client_rate=0.1, kinds=("kill", "pause"))
+    parameters = SimulationParameters(client_rate=0.1, fault_types=("kill", "pause"))
     run = simulate(1, parameters=parameters, settings=SimulatorSettings(duration_s=STRETCH_S, observers=0))
     assert run.valid is True, run.verdict.summary
     begin, *middle = run.ops
@@ -48,13 +48,13 @@ def write(path: Path, states: int) -> Counter[str]:
 
 def _ops(begin: Op, middle: list[Op], names: list[str], stretches: list[Later]) -> Iterator[Op]:
     yield begin
-    last_act = next(n for n, op in enumerate(middle) if op.f == "phase" and op.value["phase"] == "end")
+    end_phase = next(n for n, op in enumerate(middle) if op.f == "phase" and op.value["phase"] == "end")
     states = 0
     for later in stretches:
         last = later is stretches[-1]
         for n, op in enumerate(middle):
             if isinstance(op.process, int):
-                if n < last_act:
+                if n < end_phase:
                     yield from later.requests(op)
                 elif last:
                     yield later.final_read(op)
@@ -65,7 +65,7 @@ def _ops(begin: Op, middle: list[Op], names: list[str], stretches: list[Later]) 
                     if states % COMPLAINTS_EVERY == 0:
                         said = {"signature": f"LearnerHandler: {name} is late", "line": "WARN " + 100 * "."}
                         yield msgspec.structs.replace(later.report(op), f="complaint", value=said)
-            elif last or (n < last_act and op.process != "controller"):
+            elif last or (n < end_phase and op.process != "controller"):
                 yield later.report(op)
 
 

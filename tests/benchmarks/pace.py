@@ -25,7 +25,7 @@ import click
 from onethrone.checker.history import read
 from tests.support.processes import ONETHRONE
 
-VERDICTS = {0: "valid", 1: "invalid", 2: "unknown"}
+VERDICTS = {0: "passed", 1: "failed", 2: "inconclusive"}
 
 
 class Measurement(NamedTuple):
@@ -34,7 +34,7 @@ class Measurement(NamedTuple):
     verdict: str
     wall_s: float
     elections: int
-    kinds: int
+    fault_types: int
     held: int
 
 
@@ -53,7 +53,7 @@ def measure(command: Sequence[str], options: Sequence[str]) -> Measurement:
         VERDICTS[process.returncode],
         wall_s,
         elections=len({(state.get("group"), state.get("epoch")) for state in leaders}),
-        kinds=len({op.f for op in steps if op.value["step"] == "start"}),
+        fault_types=len({op.f for op in steps if op.value["step"] == "start"}),
         held=sum("held" in op.value for op in steps),
     )
 
@@ -65,7 +65,7 @@ def elections_per_minute(runs: Sequence[Measurement]) -> float:
 def summary(system: str, by_version: dict[str, list[Measurement]]) -> str:
     parts = [
         f"{version} {elections_per_minute(runs):.1f} elections a minute, "
-        f"{statistics.fmean(run.kinds for run in runs):.1f} kinds, at least {min(run.held for run in runs)} held"
+        f"{statistics.fmean(run.fault_types for run in runs):.1f} kinds, at least {min(run.held for run in runs)} held"
         for version, runs in by_version.items()
     ]
     if "old" in by_version:
@@ -94,7 +94,7 @@ def main(old: str | None, systems: str, seeds: str, hosts: str, time_limit: str)
                 by_version[version].append(run)
                 click.echo(
                     f"| {system} | {seed} | {version} | {run.verdict} | {run.wall_s:.1f} s | {run.elections} "
-                    f"| {elections_per_minute([run]):.1f} | {run.kinds} | {run.held} |"
+                    f"| {elections_per_minute([run]):.1f} | {run.fault_types} | {run.held} |"
                 )
         summaries.append(summary(system, by_version))
     click.echo("\n".join(["", *summaries]))

@@ -17,9 +17,9 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from onethrone.harness.report.story import Story, story_of
+from onethrone.harness.report.explanation import Explanation, explanation_of
 from onethrone.harness.shrink.case_file import SavedCase, load
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
 CASES = Path(__file__).parents[1] / "bugs"
 ADDED = 3
@@ -28,20 +28,20 @@ ADDED = 3
 class Trial(NamedTuple):
     case: SavedCase
     number: int
-    story: Story
+    explanation: Explanation
 
     @property
     def hit(self) -> bool:
         """Whether the story names a fault of the smallest case."""
         needed = {fault.id for fault in self.case.schedule.faults}
-        return any({part, part.partition("_")[0]} & needed for part in self.story.faults)  # f2_3 is a part of f2
+        return any({part, part.partition("_")[0]} & needed for part in self.explanation.faults)  # f2_3 is a part of f2
 
 
 def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
     """The case with faults of any kind that begin during its storm, and end in time for its recovery."""
     rng, schedule = random.Random(f"{case.bug} {number}"), case.schedule
-    drawn = draw(rng.randrange(1 << 30), schedule.servers).faults
-    timed = [fault for fault in drawn if fault.for_s and not (fault.when or fault.until)]
+    generated = generate(rng.randrange(1 << 30), schedule.servers).faults
+    timed = [fault for fault in generated if fault.for_s and not (fault.when or fault.until)]
     added = []
     for position, fault in enumerate(rng.sample(timed, ADDED)):
         for_s = min(fault.for_s or 0, (schedule.majority_at_s - schedule.warm_up_s) / 2)
@@ -56,19 +56,19 @@ def trials(draws: range) -> Iterator[Trial]:
     for case in map(load, sorted(CASES.glob("*.json"))):
         for number in draws if case.schedule.faults else ():
             run = with_irrelevant_faults(case, number).run()
-            if case.promise in run.broken and (story := story_of(run.ops, run.verdict)):
-                yield Trial(case, number, story)
+            if case.guarantee in run.violated and (explanation := explanation_of(run.ops, run.verdict)):
+                yield Trial(case, number, explanation)
 
 
 def summary(failing: list[Trial]) -> str:
-    hits, most = sum(trial.hit for trial in failing), max(len(trial.story.faults) for trial in failing)
+    hits, most = sum(trial.hit for trial in failing), max(len(trial.explanation.faults) for trial in failing)
     return (
         f"{hits} of {len(failing)} stories ({hits / len(failing):.0%}) name a fault of the case; at most {most} faults"
     )
 
 
 @pytest.mark.benchmark
-def test_four_of_five_stories_name_a_fault_of_the_smallest_case() -> None:
+def test_four_of_five_explanations_name_a_fault_of_the_smallest_case() -> None:
     failing = list(trials(range(10)))
     print(summary(failing))
     assert sum(trial.hit for trial in failing) >= 0.8 * len(failing)
@@ -78,5 +78,5 @@ if __name__ == "__main__":
     first, count = (int(argument) for argument in [*sys.argv[1:], *("0", "10")[len(sys.argv) - 1 :]])
     results = list(trials(range(first, first + count)))
     for miss in (trial for trial in results if not trial.hit):
-        print(f"{miss.case.bug}, draw {miss.number}: {miss.story}\n")
+        print(f"{miss.case.bug}, draw {miss.number}: {miss.explanation}\n")
     print(summary(results))

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from tests.benchmarks import many_groups, night
+from tests.benchmarks import long_history, many_groups
 
 OPS = 1_000_000
 MEMORY_MB_MAX = 1000
@@ -35,7 +35,7 @@ def check():
     result = verdict.check(sys.argv[1])
     assert result.valid is True, result.summary
 
-catalog.promises()
+catalog.guarantees()
 for work in (parse, check, parse):
     began = time.process_time()
     work()
@@ -50,8 +50,8 @@ print(int(re.search(r"VmHWM:\s+(\d+)", open("/proc/self/status").read())[1]) / 1
 @pytest.mark.parametrize(
     ("write", "ratio_max"),
     [
-        pytest.param(partial(night.write, ops=OPS, load=7), 3.5, id="90 % clients, as in real runs"),
-        pytest.param(partial(night.write, ops=OPS, load=46), 2, id="98 % clients"),
+        pytest.param(partial(long_history.write, ops=OPS, load=7), 3.5, id="90 % clients, as in real runs"),
+        pytest.param(partial(long_history.write, ops=OPS, load=46), 2, id="98 % clients"),
         pytest.param(partial(many_groups.write, states=OPS // 10), 7.5, id="100,000 states of many groups"),
     ],
 )

@@ -88,7 +88,7 @@ def cpu_s() -> tuple[float, float]:
 def measure(system: str, folder: Path, *options: str) -> Figures:
     settings, limit_s = SYSTEMS[system]
     command = [*ONETHRONE, "run", "--system", system, "--hosts", "lab:3", "--seed", "1", "--results", str(folder)]
-    command += ["--time-limit", str(limit_s), "--kinds", "kill,stop,pause,partition", *options]
+    command += ["--time-limit", str(limit_s), "--faults", "kill,stop,pause,partition", *options]
     command += [f"--set={setting}" for setting in settings]
     before = cpu_s()
     finished = subprocess.run(command, check=False, capture_output=True, text=True)

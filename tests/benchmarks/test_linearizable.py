@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from onethrone.checker.facts import lists
+from onethrone.checker.guarantees.linearizable import first_anomaly
 from onethrone.checker.history import Op
-from onethrone.checker.promises.linearizable import first_anomaly
 
 LENGTH = 32
 CONCURRENT = 50

@@ -37,12 +37,12 @@ def test_a_cluster_is_ready_in_at_most_twice_the_time_that_run_needs_to_its_firs
     assert cluster <= 2 * run
 
 
-def scheduled_ms(kind: str, results: Path) -> float:
+def scheduled_ms(fault_type: str, results: Path) -> float:
     """The median time until a fault of a schedule is verified."""
-    shape = {"shape": "isolate"} if kind == "partition" else {}
-    faults = [{"kind": kind, "targets": "n1", "at_s": 1 + n / 2, "for_s": 0.1, **shape} for n in range(FAULTS)]
+    shape = {"shape": "isolate"} if fault_type == "partition" else {}
+    faults = [{"type": fault_type, "targets": "n1", "at_s": 1 + n / 2, "for_s": 0.1, **shape} for n in range(FAULTS)]
     run = onethrone.run(hosts="lab:3", schedule=faults, results=results)
-    times_s = [op.time / 1e9 for op in run.ops() if op.f == kind and op.value["step"] == "start"]
+    times_s = [op.time / 1e9 for op in run.ops() if op.f == fault_type and op.value["step"] == "start"]
     return 1000 * statistics.median(ok - invoke for invoke, ok in zip(times_s[::2], times_s[1::2], strict=True))
 
 
@@ -58,11 +58,11 @@ def called_ms(begin: Callable[[], onethrone.Fault]) -> float:
     return 1000 * statistics.median(times_s)
 
 
-@pytest.mark.parametrize("kind", ["partition", "pause"])
-def test_the_cost_of_a_fault_through_the_api(kind: str, tmp_path: Path) -> None:
-    schedule_ms = scheduled_ms(kind, tmp_path)
+@pytest.mark.parametrize("fault_type", ["partition", "pause"])
+def test_the_cost_of_a_fault_through_the_api(fault_type: str, tmp_path: Path) -> None:
+    schedule_ms = scheduled_ms(fault_type, tmp_path)
     with onethrone.Cluster(hosts="lab:3", results=tmp_path) as cluster:
-        api_ms = called_ms(lambda: getattr(cluster, kind)("n1"))
-    assert cluster.result.verdict.counts["faults_verified"] == {kind: FAULTS}
+        api_ms = called_ms(lambda: getattr(cluster, fault_type)("n1"))
+    assert cluster.result.verdict.counts["faults_verified"] == {fault_type: FAULTS}
     figures = {"schedule_ms": round(schedule_ms, 1), "api_ms": round(api_ms, 1)}
-    print(json.dumps({"benchmark": "live_cluster_fault", "kind": kind, **figures}))
+    print(json.dumps({"benchmark": "live_cluster_fault", "type": fault_type, **figures}))

@@ -27,7 +27,7 @@ def test_a_partition_of_five_hosts_is_verified_within_50_ms_and_begins_within_10
         view = ClusterView(servers=tuple(hosts.lab.hosts), leader="n2")
         for number in range(ROUNDS):
             fault = Fault(
-                id=f"f{number}", kind="partition", at_s=0, targets="leader", shape=SHAPES[number % len(SHAPES)]
+                id=f"f{number}", type="partition", at_s=0, targets="leader", shape=SHAPES[number % len(SHAPES)]
             )
             resolved = resolve(fault, view, seed=number)
             asked = time.monotonic_ns()

@@ -31,8 +31,8 @@ from onethrone.harness.report.outputs.page import render
 from onethrone.harness.report.timeline.messages import MESSAGES_MAX, columns
 from tests.support.browser import chromium as chromium  # noqa: PLC0414 - a fixture
 from tests.support.paths import ROOT
+from tests.support.report_histories import S, an_hour
 from tests.support.server_logs import write_logs
-from tests.support.stories import S, an_hour
 from tests.support.verdicts import verdict_with
 
 pytestmark = pytest.mark.browser
@@ -200,10 +200,10 @@ def written_by(checkout: Path, run: Path, report: Path) -> float:
 def test_fifty_megabytes_of_logs_leave_the_report_small_and_fast(chromium: Browser, tmp_path: Path) -> None:
     run = tmp_path / "run"
     run.mkdir()
-    story = an_hour(TRANSITIONS)
-    story.write(run / "history.jsonl")
-    write_logs(story, run, routine_lines=310_000)
-    del story  # a child's peak of memory begins at ours
+    builder = an_hour(TRANSITIONS)
+    builder.write(run / "history.jsonl")
+    write_logs(builder, run, routine_lines=310_000)
+    del builder  # a child's peak of memory begins at ours
     log_bytes = sum(log.stat().st_size for log in run.glob("*/server.log"))
     print(f"\n{TRANSITIONS:,} transitions, {log_bytes / 1e6:.0f} MB of logs")
     reports = [tmp_path / "now.html"]

@@ -61,7 +61,7 @@ def traced_sync_ms(lab: Lab, host: str, program: str, for_s: float) -> float:
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_a_sync_takes_as_much_longer_as_was_asked(lab: Lab, system: str, tmp_path: Path) -> None:
     program, added_ms = SYSTEMS[system][0], {}
-    with cluster_on(lab, "n1,n2,n3", system, tmp_path, kinds=["disk-slow"]) as cluster:
+    with cluster_on(lab, "n1,n2,n3", system, tmp_path, faults=["disk-slow"]) as cluster:
         usual_ms = traced_sync_ms(lab, "n2", program, 3)
         for delay_ms in (20, 200, 2000):
             with cluster.fault("disk-slow", "n2", delay_ms=delay_ms):
@@ -116,20 +116,22 @@ def writes_in_window(writer: subprocess.Popen[str]) -> int:
 
 
 @pytest.mark.parametrize("system", SYSTEMS)
-@pytest.mark.parametrize("kind", ["disk-slow", "power-cut"])
-def test_the_supervisor_costs_few_writes_without_a_fault(lab: Lab, system: str, kind: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("fault_type", ["disk-slow", "power-cut"])
+def test_the_supervisor_costs_few_writes_without_a_fault(
+    lab: Lab, system: str, fault_type: str, tmp_path: Path
+) -> None:
     with ExitStack() as stack:
         writers = []
-        for hosts, kinds in (("n1,n2,n3", ["kill"]), ("n4,n5,n6", [kind])):
-            cluster = stack.enter_context(cluster_on(lab, hosts, system, tmp_path, kinds=kinds, workload=None))
+        for hosts, fault_types in (("n1,n2,n3", ["kill"]), ("n4,n5,n6", [fault_type])):
+            cluster = stack.enter_context(cluster_on(lab, hosts, system, tmp_path, faults=fault_types, workload=None))
             writers.append(stack.enter_context(start_writer(lab, cluster.leader(), system)))
         windows = [list(map(writes_in_window, writers)) for _ in range(2 * WINDOWS)][WINDOWS // 3 :]  # a JVM warms up
     ratios = [trapped / plain for plain, trapped in windows]
     low, ratio, high = (round(quartile, 3) for quartile in statistics.quantiles(ratios))
     plain_per_s = statistics.median(plain for plain, _ in windows) / WINDOW_S
     figures = {"plain_per_s": plain_per_s, "ratio": ratio, "quartiles": [low, high], "load": os.getloadavg()[0]}
-    print(json.dumps({"benchmark": "sync_supervisor_cost", "system": system, "kind": kind, **figures}))
-    assert ratio >= (0.7 if kind == "power-cut" else 0.75)  # snapshots also copy a part of the file
+    print(json.dumps({"benchmark": "sync_supervisor_cost", "system": system, "type": fault_type, **figures}))
+    assert ratio >= (0.7 if fault_type == "power-cut" else 0.75)  # snapshots also copy a part of the file
 
 
 if __name__ == "__main__":

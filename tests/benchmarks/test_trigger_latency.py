@@ -23,7 +23,7 @@ while True:
     time.sleep(0.1)
 """
 WHEN = {"path": f"{DIRECTORY}/events", "lines": [["elected"]], "nth": 1, "after_ms": 0, "within_s": 30}
-CUT = {"10.42.0.9": {"drop": True}}
+PARTITION = {"10.42.0.9": {"drop": True}}
 
 
 @pytest.mark.benchmark
@@ -32,7 +32,7 @@ def test_a_fault_is_in_effect_within_5_ms_of_its_event() -> None:
     with ensemble(1) as hosts:
         injector = hosts.injectors["n1"]
         hosts.start("n1", SERVER)
-        for do, order in (("kill", {}), ("pause", {}), ("net", {"links": CUT})):
+        for do, order in (("kill", {}), ("pause", {}), ("net", {"links": PARTITION})):
             late_ms, said_ms = [], []
             for number in range(ROUNDS):
                 pending = injector.prepare({"do": do, "fault": f"{do}{number}", "when": WHEN, **order})

@@ -63,7 +63,7 @@ def main() -> int:
     if options.resume and file.exists():
         progress = msgspec.json.decode(file.read_bytes(), type=Progress)
         print(f"going on with seed {progress.next:,}", flush=True)
-    counts = Counter({(promise, label): times for promise, label, times in progress.counts})
+    counts = Counter({(guarantee, label): times for guarantee, label, times in progress.counts})
     times_seen = Counter(dict(progress.kinds))
     remaining = list(chunks(progress.next, options.first + options.seeds))
     compare = partial(compare_seeds, histories=options.histories)
@@ -74,7 +74,9 @@ def main() -> int:
                 times_seen[kind] += 1
                 where = ""
                 if times_seen[kind] <= KEPT_MAX:
-                    path = options.keep / f"{kind.promise}-{kind.checker}-{kind.referee}-{seed}.jsonl".replace(" ", "-")
+                    path = options.keep / f"{kind.guarantee}-{kind.checker}-{kind.referee}-{seed}.jsonl".replace(
+                        " ", "-"
+                    )
                     smallest = shrink(GENERATORS[options.histories](seed), kind, path)
                     where = f": {path} ({len(smallest.ops)} ops)"
                 print(f"seed {seed}: {kind}{where}", flush=True)

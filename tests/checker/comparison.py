@@ -12,16 +12,16 @@ from pathlib import Path
 from onethrone.checker.history import HistoryError
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
-from tests.checker.random_changes import RandomChanges
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_leases import random_lease_history
-from tests.checker.referee.answers import HELD, INVALID, OUTCOMES, UNKNOWN, VALID, Answer
-from tests.checker.referee.trial import JUDGES, LEASE_JUDGES, judge
+from tests.checker.random_membership_changes import RandomChanges
+from tests.checker.referee.answers import FAILED, HELD, INCONCLUSIVE, OUTCOMES, PASSED, Answer
+from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
 
-LABELS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
+LABELS = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}
 NOT_TESTED, INEXACT = "not tested", "inexact"
 Verdicts = dict[str, str]
-ROWS = (*JUDGES, *LEASE_JUDGES, "verdict")
+ROWS = (*CHECKS, *LEASE_CHECKS, "verdict")
 GENERATORS: dict[str, Callable[[int], RandomHistory]] = {
     "servers": random_history,
     "members": partial(random_history, kind=RandomChanges),
@@ -36,24 +36,24 @@ def checked(path: Path) -> Verdicts:
 
 
 def label(result: Result) -> str:
-    return NOT_TESTED if {reason.code for reason in result.unknown} == {"not-tested"} else LABELS[result.valid]
+    return NOT_TESTED if {reason.code for reason in result.inconclusive} == {"not-tested"} else LABELS[result.valid]
 
 
 def verdict_labels(verdict: Verdict) -> Verdicts:
-    judged = {result.name: label(result) for result in verdict.results if result.judged}
-    return {name: judged[name] for name in ROWS if name in judged} | {"verdict": LABELS[verdict.valid]}
+    checked = {result.name: label(result) for result in verdict.results if result.checked}
+    return {name: checked[name] for name in ROWS if name in checked} | {"verdict": LABELS[verdict.valid]}
 
 
 @dataclass(frozen=True, order=True)
 class Kind:
     """A way to disagree on a promise."""
 
-    promise: str
+    guarantee: str
     checker: str
     referee: str
 
     def __str__(self) -> str:
-        return f"{self.promise}: {self.checker} say the checkers, {self.referee} says the referee"
+        return f"{self.guarantee}: {self.checker} say the checkers, {self.referee} says the referee"
 
 
 def differences(checkers: Verdicts, referee: dict[str, Answer]) -> list[Kind]:
@@ -62,11 +62,11 @@ def differences(checkers: Verdicts, referee: dict[str, Answer]) -> list[Kind]:
     To the referee, a promise that is not judged or not tested is valid: nothing speaks against it.
     """
     kinds = [
-        Kind(name, checkers.get(name, "not judged"), " or ".join(sorted(referee.get(name, ["not judged"]))))
+        Kind(name, checkers.get(name, "not checked"), " or ".join(sorted(referee.get(name, ["not checked"]))))
         for name in ROWS
-        if checkers.get(name, VALID).replace(NOT_TESTED, VALID) not in referee.get(name, HELD)
+        if checkers.get(name, PASSED).replace(NOT_TESTED, PASSED) not in referee.get(name, HELD)
     ]
-    return [kind for kind in kinds if kind.promise != "verdict"] or kinds
+    return [kind for kind in kinds if kind.guarantee != "verdict"] or kinds
 
 
 def compare(history: RandomHistory, path: Path) -> tuple[dict[str, Answer], list[Kind]]:
@@ -81,7 +81,7 @@ def compare_file(path: Path) -> tuple[dict[str, Answer], list[Kind]]:
         checkers = checked(path)
     except HistoryError:
         return {}, [Kind("verdict", "no history", "a history")]
-    referee = judge(path)
+    referee = referee_answers(path)
     return referee, differences(checkers, referee)
 
 
@@ -114,6 +114,6 @@ def compare_seeds(seeds: range, histories: str = "servers") -> tuple[Counts, lis
 
 def table(counts: Counts) -> str:
     rows: list[tuple[str, ...]] = [("promise", *OUTCOMES, INEXACT)]
-    judged = [name for name in ROWS if any(name == counted for counted, _ in counts)]
-    rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in judged]
+    checked = [name for name in ROWS if any(name == counted for counted, _ in counts)]
+    rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in checked]
     return "\n".join(f"{row[0]:18}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)

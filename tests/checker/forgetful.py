@@ -6,12 +6,12 @@ import random
 from dataclasses import replace
 from typing import Any
 
+from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.random_histories import RandomHistory, random_history
 from tests.checker.random_outages import RandomOutages
-from tests.checker.story import Story, cut
 
 
-class Forgetful(Story):
+class Forgetful(HistoryBuilder):
     """n1 leads epoch 1 from 0.5 s on, and the values 1 to 3 are acknowledged by 1.4 s.
 
     With `raft`, followers report no phase and leaders no evidence, so nothing shows that a server has caught up.
@@ -33,11 +33,11 @@ class Forgetful(Story):
             op.value.pop("evidence", None)
         return op
 
-    def kill(self, host: str, begin: float, end: float, kind: str = "kill", **fields: Any) -> None:
-        effects = [{"down": [host]}, *([] if kind == "kill" else [{"data": [host]}])]
-        self.fault(f"{host}-{begin:g}", kind, effects, begin, end, hosts=[host], **fields)
+    def kill(self, host: str, begin: float, end: float, fault_type: str = "kill", **fields: Any) -> None:
+        effects = [{"down": [host]}, *([] if fault_type == "kill" else [{"data": [host]}])]
+        self.fault(f"{host}-{begin:g}", fault_type, effects, begin, end, hosts=[host], **fields)
         self.stopped(host, at=begin + 0.01)
-        if kind != "kill":
+        if fault_type != "kill":
             self.epochs[host] = (0, 0)
         self.started(host, at=end + 0.01)
         self.state(host, at=end + 0.05)
@@ -74,7 +74,7 @@ class Forgetful(Story):
 
     def isolate(self, host: str, begin: float, end: float) -> None:
         others = " ".join(other for other in self.hosts if other != host)
-        self.fault(f"cut-{begin:g}", "partition", cut(host, others), begin, end, hosts=[host])
+        self.fault(f"cut-{begin:g}", "partition", partition(host, others), begin, end, hosts=[host])
 
     def finish(self, at: float, values: list[list[int]] | None = None, **lacking: Any) -> Forgetful:
         """Both recoveries, and a final read of `values` on each server.  `n2=...` gives n2 others, or None no read."""
@@ -90,20 +90,20 @@ class Forgetful(Story):
 
 def wiped_follower(raft: bool = False, n: int = 3) -> Forgetful:
     """n2 is wiped, and follows n1 again at 3.2 s."""
-    story = Forgetful(n, raft)
-    story.wipe("n2")
-    story.follow("n2", "n1", 1, at=3.2)
-    return story
+    builder = Forgetful(n, raft)
+    builder.wipe("n2")
+    builder.follow("n2", "n1", 1, at=3.2)
+    return builder
 
 
 def elected_by_a_wiped_server(n: int = 3, voters: str = "n2 n3", **run: Any) -> Forgetful:
     """n2 is wiped.  Before it has rejoined, n1 dies, and `voters` elect n3 in epoch 2."""
-    story = Forgetful(n, **run)
-    story.wipe("n2")
-    story.fail_over("n1", "n3", epoch=2, at=3.1, voters=voters)
-    for host in sorted(set(story.hosts) - {"n1", *voters.split()}):
-        story.follow(host, "n3", 2, at=3.6)
-    return story
+    builder = Forgetful(n, **run)
+    builder.wipe("n2")
+    builder.fail_over("n1", "n3", epoch=2, at=3.1, voters=voters)
+    for host in sorted(set(builder.hosts) - {"n1", *voters.split()}):
+        builder.follow(host, "n3", 2, at=3.6)
+    return builder
 
 
 def random_history_with_data_faults(seed: int, kind: type[RandomOutages] = RandomOutages) -> RandomHistory:

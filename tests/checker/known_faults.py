@@ -6,36 +6,36 @@ import json
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.checker.referee.answers import INVALID, UNKNOWN, VALID
-from tests.checker.story import SETTINGS, good
+from tests.checker.history_builder import SETTINGS, good
+from tests.checker.referee.answers import FAILED, INCONCLUSIVE, PASSED
 
 HERE = Path(__file__).parent
 
 
-class Misjudged(NamedTuple):
+class WrongVerdict(NamedTuple):
     """A history, the promise that was misjudged, its right verdict, and all promises that the history breaks."""
 
     name: str
-    promise: str
+    guarantee: str
     right: str
-    broken: tuple[str, ...] = ()
+    violated: tuple[str, ...] = ()
 
     @property
     def path(self) -> Path:
-        return HERE / "misjudged" / f"mini-{self.name}.jsonl"
+        return HERE / "wrong_verdicts" / f"mini-{self.name}.jsonl"
 
 
-MISJUDGED = {
-    "A1": Misjudged("bad-clock", "stepping-down", INVALID, ("convergence", "stepping-down")),
-    "A2": Misjudged("second-epoch", "evidence", INVALID, ("evidence",)),
-    "B1": Misjudged("kill-info", "convergence", UNKNOWN),
-    "B2": Misjudged("other-op", "stepping-down", UNKNOWN),
-    "B3": Misjudged("unlucky-order", "convergence", UNKNOWN),
-    "B4": Misjudged("ended-early", "stepping-down", UNKNOWN),
-    "B5": Misjudged("cut-evidence", "evidence", UNKNOWN),
-    "B6": Misjudged("unlisted", "stepping-down", UNKNOWN),
-    "B7": Misjudged("elected", "leader-history", VALID),
-    "B10": Misjudged("out-of-order", "epochs", UNKNOWN),
+WRONG_VERDICTS = {
+    "A1": WrongVerdict("bad-clock", "stepping-down", FAILED, ("convergence", "stepping-down")),
+    "A2": WrongVerdict("second-epoch", "evidence", FAILED, ("evidence",)),
+    "B1": WrongVerdict("kill-info", "convergence", INCONCLUSIVE),
+    "B2": WrongVerdict("other-op", "stepping-down", INCONCLUSIVE),
+    "B3": WrongVerdict("unlucky-order", "convergence", INCONCLUSIVE),
+    "B4": WrongVerdict("ended-early", "stepping-down", INCONCLUSIVE),
+    "B5": WrongVerdict("cut-evidence", "evidence", INCONCLUSIVE),
+    "B6": WrongVerdict("unlisted", "stepping-down", INCONCLUSIVE),
+    "B7": WrongVerdict("elected", "leader-history", PASSED),
+    "B10": WrongVerdict("out-of-order", "epochs", INCONCLUSIVE),
 }
 """A: a violation was missed.  B: a server was accused falsely."""
 

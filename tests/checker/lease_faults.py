@@ -7,8 +7,22 @@ from dataclasses import dataclass, field
 
 from tests.checker.lease_world import SECOND, Host, Steps, Value, World
 
-KINDS = ("cut", "cut", "cut", "refuse", "one-way", "degrade", "pause", "pause", "kill", "stop", "clock", "wipe", "odd")
-TARGETS = ("acting", "acting", "acting", "waiting", "store", "store-leader")
+FAULT_TYPES = (
+    "cut",
+    "cut",
+    "cut",
+    "refuse",
+    "one-way",
+    "degrade",
+    "pause",
+    "pause",
+    "kill",
+    "stop",
+    "clock",
+    "wipe",
+    "odd",
+)
+TARGETS = ("working", "working", "working", "waiting", "store", "store-leader")
 LENGTHS = (4, 12, 20, 28, 38, 40, 42, 60, 60, 80, 120, 120, 200)
 """In steps, of which a lease has 40."""
 
@@ -23,30 +37,30 @@ class Fault:
 
 
 class Nemesis:
-    """`doubt` is the chance that a step is not verified, fails, or has an unknown outcome."""
+    """`failure_rate` is the chance that a step is not verified, fails, or has an unknown outcome."""
 
-    def __init__(self, world: World, doubt: float = 0.0) -> None:
-        self.world, self.rng, self.doubt = world, world.rng, doubt
+    def __init__(self, world: World, failure_rate: float = 0.0) -> None:
+        self.world, self.rng, self.failure_rate = world, world.rng, failure_rate
         self.count = 0
 
     def target(self, name: str) -> list[Host]:
         world = self.world
-        acting = [host for host in world.candidates if host.leadership]
+        working = [host for host in world.candidates if host.leadership]
         hosts = {
-            "waiting": [host for host in world.candidates if host not in acting][: self.rng.choice((1, 1, 3))],
+            "waiting": [host for host in world.candidates if host not in working][: self.rng.choice((1, 1, 3))],
             "store": world.stores,
             "store-leader": [world.store_leader] if world.store_leader else [],
         }
-        return hosts.get(name) or acting[:1] or [self.rng.choice(world.candidates)]
+        return hosts.get(name) or working[:1] or [self.rng.choice(world.candidates)]
 
-    def inject(self, kind: str, target: str, length: int) -> Steps:
+    def inject(self, fault_type: str, target: str, length: int) -> Steps:
         """One fault, from the `invoke` of its start to the completion of its stop."""
-        world, hosts = self.world, self.target("store" if kind == "wipe" else target)
-        fault = self.make(kind, hosts)
+        world, hosts = self.world, self.target("store" if fault_type == "wipe" else target)
+        fault = self.make(fault_type, hosts)
         self.count += 1
         value = {"fault": f"f{self.count}", "hosts": [host.name for host in hosts], **fault.fields}
         start, stop = value | {"step": "start", "effects": fault.effects}, value | {"step": "stop"}
-        outcome = self.rng.choice(("unverified", "info", "fail")) if self.rng.random() < self.doubt else "ok"
+        outcome = self.rng.choice(("unverified", "info", "fail")) if self.rng.random() < self.failure_rate else "ok"
         happens = outcome != "fail" and (outcome != "info" or self.rng.random() < 0.5)
         evidence: Value = {host.name: {"rules": 1} for host in hosts}
         world.report("nemesis", fault.f, start, "invoke")
@@ -59,7 +73,7 @@ class Nemesis:
         if outcome == "fail":
             return
         yield world.steps(length)
-        if happens and self.rng.random() < self.doubt:
+        if happens and self.rng.random() < self.failure_rate:
             happens = False
             for host in world.hosts.values():
                 world.report(host.name, "healed", {"faults": [value["fault"]]})
@@ -69,7 +83,7 @@ class Nemesis:
         yield world.steps(1)
         if happens:
             fault.undo()
-        backoff = self.back_off(hosts) if kind == "cut" else {}
+        backoff = self.back_off(hosts) if fault_type == "cut" else {}
         yield world.steps(self.rng.randrange(2))
         world.report("nemesis", fault.f, stop | {"evidence": evidence | backoff}, "ok")
 
@@ -84,43 +98,45 @@ class Nemesis:
             host.silent_until = max(host.silent_until, world.now + silent_ns)
         return {host.name: {"rules": 0, "silent_ms": {"10.0.0.1:2181": silent_ns // 10**6}} for host in silent}
 
-    def make(self, kind: str, hosts: list[Host]) -> Fault:
-        if kind in ("cut", "refuse", "one-way", "degrade"):
-            return self.network(kind, hosts)
-        if kind in ("kill", "stop", "wipe"):
-            return self.kill(kind, hosts)
-        if kind == "pause":
+    def make(self, fault_type: str, hosts: list[Host]) -> Fault:
+        if fault_type in ("cut", "refuse", "one-way", "degrade"):
+            return self.network(fault_type, hosts)
+        if fault_type in ("kill", "stop", "wipe"):
+            return self.kill(fault_type, hosts)
+        if fault_type == "pause":
             return self.pause(hosts)
-        return self.clock(hosts) if kind == "clock" else self.odd(hosts)
+        return self.clock(hosts) if fault_type == "clock" else self.odd(hosts)
 
-    def network(self, kind: str, hosts: list[Host]) -> Fault:
+    def network(self, fault_type: str, hosts: list[Host]) -> Fault:
         world = self.world
         others = [host for host in world.hosts.values() if host not in hosts]
         if world.stores and self.rng.random() < 0.3:
             others = [host for host in others if host in world.stores][: self.rng.choice((1, 3, 3))] or others
         inward = [(a.name, b.name) for a in hosts for b in others]
         outward = [(b, a) for a, b in inward]
-        links = self.rng.choice((inward, outward)) if kind == "one-way" else inward + outward
-        active = world.lossy if kind == "degrade" else world.drops
+        links = self.rng.choice((inward, outward)) if fault_type == "one-way" else inward + outward
+        active = world.lossy if fault_type == "degrade" else world.drops
 
         def undo() -> None:
             for link in links:
                 active.remove(link)
 
-        effect = {"degraded" if kind == "degrade" else "drops": {a: [y for x, y in links if x == a] for a, _ in links}}
-        f = {"degrade": "loss", "refuse": "refuse"}.get(kind, "partition")
-        if kind == "degrade" and self.count % 3 == 0:
+        effect = {
+            "degraded" if fault_type == "degrade" else "drops": {a: [y for x, y in links if x == a] for a, _ in links}
+        }
+        f = {"degrade": "loss", "refuse": "refuse"}.get(fault_type, "partition")
+        if fault_type == "degrade" and self.count % 3 == 0:
             return Fault(f, [effect], fields={"size": {"loss": 0.004}})  # too small to do anything here
         return Fault(f, [effect], lambda: active.extend(links), undo)
 
-    def kill(self, kind: str, hosts: list[Host]) -> Fault:
+    def kill(self, fault_type: str, hosts: list[Host]) -> Fault:
         """`stop` lets a leader release its lease, and `wipe` makes the store forget it."""
         world = self.world
-        wipes = kind == "wipe" and bool(world.stores)
+        wipes = fault_type == "wipe" and bool(world.stores)
 
         def apply() -> None:
             for host in hosts:
-                if kind == "stop" and world.is_awake(host) and host.leadership:
+                if fault_type == "stop" and world.is_awake(host) and host.leadership:
                     released = host.leadership == world.holder and world.reaches_store(host)
                     world.expiry, host.leadership = (world.now if released else world.expiry), 0
                 host.kills += 1

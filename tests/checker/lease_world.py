@@ -76,7 +76,7 @@ class Event:
 
 
 @dataclass(frozen=True)
-class TrueAct:
+class TrueWork:
     time: int
     host: str
     leadership: int
@@ -119,7 +119,7 @@ class World:
         self.holder = self.expiry = self.token = 0
         """The store's record: the leadership that holds the lease, until when, and the last token."""
         self.events: list[Event] = []
-        self.acts: list[TrueAct] = []
+        self.work_reports: list[TrueWork] = []
 
     # Time
 
@@ -261,7 +261,7 @@ class World:
                 yield host.stalled_until - self.now
             leadership, token = (host.leadership if self.setup.outlives or self.is_awake(host) else 0), host.token
             if leadership:
-                self.acts.append(TrueAct(self.now, host.name, leadership))
+                self.work_reports.append(TrueWork(self.now, host.name, leadership))
             yield max(self.steps(1), host.stalled_until - self.now)
             if leadership:
                 host.last_line = began
@@ -295,7 +295,7 @@ class Candidate:
         while True:
             yield world.steps(self.setup.pace)
             free = world.acquire(self.host)
-            failed |= bool(world.acts) and (free is None or self.bug == "gives-up")
+            failed |= bool(world.work_reports) and (free is None or self.bug == "gives-up")
             if free is False and failed and self.bug == "steals":
                 return
             if free and not (failed and self.bug == "gives-up"):
@@ -336,7 +336,7 @@ class Candidate:
         world = self.world
         yield world.steps(1)
         if not self.setup.probed:
-            world.acts.append(TrueAct(world.now, self.host.name, leadership))
+            world.work_reports.append(TrueWork(world.now, self.host.name, leadership))
         yield world.steps(1)
         if not self.setup.probed:
             world.say(self.host, "act", token)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.checker.story import Story
+from tests.checker.history_builder import HistoryBuilder
 
 
-def led(**run: Any) -> Story:
-    story = Story(3, **run)
-    story.elect("n3", epoch=1, at=0.5)
-    return story
+def led(**run: Any) -> HistoryBuilder:
+    builder = HistoryBuilder(3, **run)
+    builder.elect("n3", epoch=1, at=0.5)
+    return builder

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from tests.checker.random_names import with_names
+from tests.checker.random_dns_faults import with_dns_faults
 from tests.checker.random_outages import RandomOutages
 from tests.checker.random_reports import SECOND, Value
 from tests.checker.random_run import RandomRun
@@ -84,7 +84,7 @@ def random_history(seed: int, kind: type[RandomOutages] = RandomOutages) -> Rand
     if (sizes_rng := random.Random(f"{seed} sizes")).random() < SIZED:
         ops = with_sizes(ops, sizes_rng)
     if (names_rng := random.Random(f"{seed} names")).random() < NAMED:
-        ops = with_names(ops, names_rng)
+        ops = with_dns_faults(ops, names_rng)
     if (exits_rng := random.Random(f"{seed} exits")).random() < VARIED_EXITS:
         ops = [with_another_exit(op, exits_rng) if op["f"] == "stopped" else op for op in ops]
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
@@ -98,8 +98,8 @@ def with_another_exit(stop: Value, rng: random.Random) -> Value:
     """The same `stopped`, with any ending, and with what a host may add."""
     endings = [("exit", 0), ("exit", 2), ("exit", 137), ("signal", 9), ("signal", 11), ("signal", 15), (None, None)]
     how, code = rng.choice(endings)
-    kinds = [rng.choice(("partition", "pause", "kill"))]
-    details = {"pid": rng.choice((7, 7, 8)), "asked": "stop", "permitted_by": kinds}
+    fault_types = [rng.choice(("partition", "pause", "kill"))]
+    details = {"pid": rng.choice((7, 7, 8)), "asked": "stop", "permitted_by": fault_types}
     return {**stop, "value": {"how": how, "code": code} | {k: v for k, v in details.items() if rng.random() < 0.3}}
 
 
@@ -184,8 +184,8 @@ def with_sizes(ops: list[Value], rng: random.Random) -> list[Value]:
     """The same run, in which faults are small, gray or idle, and the system may have known limits."""
     sizes: list[Value | None] = [None, {}, {"loss": 0.001}, {"loss": 0.5}, {"delay_s": 0.015}, {"drift": 0.06}]
     limits = [
-        {"kind": kind, "role": role, **({"shape": "link"} if kind in ("partition", "loss") else {})}
-        for kind in ("partition", "loss", "clock", "disk")
+        {"kind": fault_type, "role": role, **({"shape": "link"} if fault_type in ("partition", "loss") else {})}
+        for fault_type in ("partition", "loss", "clock", "disk")
         for role in ("leader", "follower")
         if rng.random() < 0.3
     ]
@@ -195,8 +195,8 @@ def with_sizes(ops: list[Value], rng: random.Random) -> list[Value]:
         more: Value = {}
         if op["process"] == "nemesis":
             shape = {"shape": rng.choice(("link", "link", "isolate"))} if op["f"] in ("partition", "loss") else {}
-            drawn = {"size": rng.choice(sizes), "targets": [rng.choice(list(ops[0]["value"]["ensemble"]))], **shape}
-            more = fields.setdefault(op["value"]["fault"], drawn)
+            picked = {"size": rng.choice(sizes), "targets": [rng.choice(list(ops[0]["value"]["ensemble"]))], **shape}
+            more = fields.setdefault(op["value"]["fault"], picked)
             if op["value"]["step"] == "stop" and "evidence" in op["value"]:
                 counted = "syncs" if op["f"] == "disk" else "packets"
                 more = more | {"evidence": {"n1": {counted: rng.choice((0, 3, 3, 3))}}}
@@ -206,9 +206,9 @@ def with_sizes(ops: list[Value], rng: random.Random) -> list[Value]:
 
 def with_readers(ops: list[Value], hosts: list[str], rng: random.Random) -> list[Value]:
     """The same run with more reads.  They overlap other ops, and many begin within 1 ns of an acknowledgement."""
-    claim = {"claimed": ["linearizable-reads"]} if rng.random() < 0.8 else {}
+    opt_in = {"claimed": ["linearizable-reads"]} if rng.random() < 0.8 else {}
     dirty = {"dirty_reads": True} if len(ops) % 3 == 0 else {}
-    ops = [{**ops[0], "value": ops[0]["value"] | claim | dirty}, *ops[1:]]
+    ops = [{**ops[0], "value": ops[0]["value"] | opt_in | dirty}, *ops[1:]]
     staleness = rng.choice((0, 0.2, 0.8))
     for _ in range(rng.choice((1, 2, 6))):
         writes = [n for n, op in enumerate(ops[:-1]) if op["f"] == "create" and op["type"] != "fail"]

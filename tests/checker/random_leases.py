@@ -11,12 +11,12 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
-from onethrone.harness.systems.lease.acts_on_host import Event as Line
-from onethrone.harness.systems.lease.acts_on_host import Folder
-from tests.checker.lease_faults import KINDS, LENGTHS, TARGETS, Nemesis
+from onethrone.harness.systems.lease.work_reports_on_host import Event as Line
+from onethrone.harness.systems.lease.work_reports_on_host import Folder
+from tests.checker.lease_faults import FAULT_TYPES, LENGTHS, TARGETS, Nemesis
 from tests.checker.lease_world import BUGS, SECOND, Setup, Steps, Value, World
+from tests.checker.random_dns_faults import with_dns_faults
 from tests.checker.random_histories import NAMED, RandomHistory, mutate
-from tests.checker.random_names import with_names
 
 LINES = ("act", "lead", "want")
 Arrivals = list[tuple[int, Value]]
@@ -51,25 +51,25 @@ class LeaseRun:
         rng = self.rng = random.Random(f"{seed} lease")
         self.setup = replace(random_setup(rng), **fixed)  # type: ignore[arg-type]
         self.world = World(self.setup, rng)
-        self.nemesis = Nemesis(self.world, doubt=rng.choice((0, 0, 0, 0.3)))
+        self.nemesis = Nemesis(self.world, failure_rate=rng.choice((0, 0, 0, 0.3)))
         self.error_steps = rng.choice((0, 0, 0, 1, 1, 2, 10))
         self.folds = rng.random() < 0.6
-        self.terms = self.draw_terms()
-        self.claimed = ["lease-expiry"] if self.setup.stores and rng.random() < 0.85 else []
+        self.terms = self.pick_terms()
+        self.enforced_opt_ins = ["lease-expiry"] if self.setup.stores and rng.random() < 0.85 else []
         self.play()
 
     @property
-    def safe_takeover_steps(self) -> int:
+    def safe_failover_steps(self) -> int:
         """The old lease, a few rounds of work, and a restart."""
         return 50 + 3 * self.setup.pace + SECOND // self.setup.step_ns
 
-    def draw_terms(self) -> Value:
+    def pick_terms(self) -> Value:
         rng, setup = self.rng, self.setup
         step_s = setup.step_ns / SECOND
         return {
             "store": "zookeeper" if setup.stores else "none",
             "duration_s": 40 * step_s,
-            "takeover_s": round(rng.choice((*[self.safe_takeover_steps] * 4, 10, 20, 30, 40)) * step_s, 3),
+            "takeover_s": round(rng.choice((*[self.safe_failover_steps] * 4, 10, 20, 30, 40)) * step_s, 3),
             "grace_s": round(rng.choice((40, 40, 40, 0, rng.randrange(40), rng.randrange(80))) * step_s, 3),
             "tolerance_s": round(rng.choice((0, 0, 0, rng.randrange(30))) * step_s, 3),
             "strict": rng.random() < 0.2,
@@ -90,7 +90,7 @@ class LeaseRun:
             world.spawn(world.probe(host))
         world.run(world.steps(30 if world.stores else 70))
         self.phase("storm")
-        world.run(world.now + world.steps(self.storm()))
+        world.run(world.now + world.steps(self.fault_phase()))
         self.phase("everyone")
         world.run(world.now + world.steps(rng.choice((40, 90, 140))))
         self.phase("end")
@@ -100,26 +100,26 @@ class LeaseRun:
     def phase(self, name: str) -> None:
         self.world.report("controller", "phase", {"phase": name})
 
-    def storm(self) -> int:
+    def fault_phase(self) -> int:
         """Plans faults, some of them at once.  Returns the number of steps until all are over."""
         begin = end = 0
         if self.rng.random() < 0.5:
             length = self.rng.choice((60, 80, 120, 200))
-            self.world.spawn(self.later(0, self.rng.choice(("cut", "cut", "refuse", "pause")), "acting", length))
+            self.world.spawn(self.later(0, self.rng.choice(("cut", "cut", "refuse", "pause")), "working", length))
             end = length + 5
         for _ in range(self.rng.choice((0, 1, 1, 2, 3) if end else (1, 1, 2, 2, 3, 4))):
             length = self.rng.choice(LENGTHS)
             begin = self.rng.choice((begin + self.rng.randrange(30), end + self.rng.randrange(60)))
-            self.world.spawn(self.later(begin, self.rng.choice(KINDS), self.rng.choice(TARGETS), length))
+            self.world.spawn(self.later(begin, self.rng.choice(FAULT_TYPES), self.rng.choice(TARGETS), length))
             end = max(end, begin + length + 5)
         for host in self.rng.sample(list(self.world.hosts.values()), self.rng.choice((0, 0, 0, 1, 2, 2))):
             stalls = self.short_stalls(end) if self.rng.random() < 0.5 else self.few_stalls(end)
             self.world.spawn(self.nemesis.starve(host, stalls))
         return end
 
-    def later(self, wait: int, kind: str, target: str, length: int) -> Steps:
+    def later(self, wait: int, fault_type: str, target: str, length: int) -> Steps:
         yield self.world.steps(wait)
-        yield from self.nemesis.inject(kind, target, length)
+        yield from self.nemesis.inject(fault_type, target, length)
 
     def few_stalls(self, end: int) -> list[tuple[int, int]]:
         """Of any length.  Short ones may follow, so that the host does not recover."""
@@ -137,8 +137,8 @@ class LeaseRun:
     def longest_overlap_ns(self) -> int:
         """The longest time in which two leaderships acted side by side."""
         spans: dict[tuple[str, int], list[int]] = {}
-        for act in self.world.acts:
-            spans.setdefault((act.host, act.leadership), []).append(act.time)
+        for report in self.world.work_reports:
+            spans.setdefault((report.host, report.leadership), []).append(report.time)
         return max(
             (
                 min(old[-1], new[-1]) - new[0]
@@ -179,8 +179,14 @@ class LeaseRun:
             if self.setup.one_store_each:
                 ensemble[host.name]["uses"] = [store.name for store in world.uses(host)]
         lease_s = self.terms["duration_s"]
-        bounds = dict.fromkeys(("convergence_s", "stepping_down_s", "boot_s", "detection_s"), lease_s / 2)
-        return {"ensemble": ensemble, "settings": {}, "bounds": bounds, "lease": self.terms, "claimed": self.claimed}
+        deadlines = dict.fromkeys(("convergence_s", "stepping_down_s", "boot_s", "detection_s"), lease_s / 2)
+        return {
+            "ensemble": ensemble,
+            "settings": {},
+            "bounds": deadlines,
+            "lease": self.terms,
+            "claimed": self.enforced_opt_ins,
+        }
 
     def dated(self) -> Arrivals:
         """Each op with its true time.  A host's times are wrong, but keep their order, as the controller makes sure."""
@@ -198,16 +204,18 @@ class LeaseRun:
         return arrivals
 
 
-class CutRun(LeaseRun):
+class PartitionRun(LeaseRun):
     """The leader is cut off for six leases.  Meanwhile candidates stall or are paused, each time only briefly."""
 
-    def storm(self) -> int:
-        self.nemesis.doubt = 0
-        self.world.spawn(self.later(0, "cut", "acting", 240))
+    def fault_phase(self) -> int:
+        self.nemesis.failure_rate = 0
+        self.world.spawn(self.later(0, "cut", "working", 240))
         for host in self.world.candidates:
             self.world.spawn(self.nemesis.starve(host, self.short_stalls(240) if self.rng.random() < 0.7 else []))
         for begin in range(10, 240, 24) if self.rng.random() < 0.5 else ():
-            self.world.spawn(self.later(begin, "pause", self.rng.choice(("acting", "waiting")), self.rng.randrange(12)))
+            self.world.spawn(
+                self.later(begin, "pause", self.rng.choice(("working", "waiting")), self.rng.randrange(12))
+            )
         return 245
 
 
@@ -240,7 +248,7 @@ def fold(arrivals: Arrivals, lease_ns: int, hosts: list[str]) -> Arrivals:
 def random_lease_history(seed: int) -> RandomHistory:
     """A run's history, in which lines may be lost, times may be off by 1 ns or by much, and the end may be missing."""
     rng = random.Random(f"{seed} damage")
-    run = CutRun(seed, bug=rng.choice(("blocks", "stops-late"))) if rng.random() < 0.1 else LeaseRun(seed)
+    run = PartitionRun(seed, bug=rng.choice(("blocks", "stops-late"))) if rng.random() < 0.1 else LeaseRun(seed)
     ops = run.recorded(folded=run.folds)
     if rng.random() < 0.2:
         run.terms["tolerance_s"] = some_overlap_ns(ops, rng) / SECOND
@@ -250,18 +258,18 @@ def random_lease_history(seed: int) -> RandomHistory:
         for _ in range(rng.choice((1, 2, 5))):
             rng.choice((mutate, mutate_line))(ops, rng)
     if rng.random() < 0.1:
-        unjudged = rng.choice(("mutual-exclusion", "takeover", "fencing-tokens"))
-        ops[0] = {**ops[0], "value": ops[0]["value"] | {"unjudged": [unjudged]}}
+        unchecked = rng.choice(("mutual-exclusion", "failover", "fencing-tokens"))
+        ops[0] = {**ops[0], "value": ops[0]["value"] | {"unjudged": [unchecked]}}
     if (names_rng := random.Random(f"{seed} names")).random() < NAMED:
-        ops = with_names(ops, names_rng)
+        ops = with_dns_faults(ops, names_rng)
     return with_losses(ops, list(run.world.hosts), rng)
 
 
 def some_overlap_ns(ops: list[Value], rng: random.Random) -> int:
     """The time from one host's first act to another's last, so that an overlap may be exactly as long."""
-    acts = [op for op in ops if op["f"] == "act"]
-    firsts = {op["process"]: op["time"] + op["time_error"] for op in reversed(acts)}
-    lasts = {op["process"]: op["time"] - op["time_error"] - op["value"]["window_ns"] for op in acts}
+    work_reports = [op for op in ops if op["f"] == "act"]
+    firsts = {op["process"]: op["time"] + op["time_error"] for op in reversed(work_reports)}
+    lasts = {op["process"]: op["time"] - op["time_error"] - op["value"]["window_ns"] for op in work_reports}
     lengths = [lasts[a] - firsts[b] for a in lasts for b in firsts if firsts[a] < firsts[b] < lasts[a]]
     return int(rng.choice(lengths or [0]))
 

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from onethrone.checker.facts import lists
+from onethrone.checker.guarantees.linearizable import as_guaranteed, first_anomaly
 from onethrone.checker.history import Op
-from onethrone.checker.promises.linearizable import as_claimed, first_anomaly
 from tests.checker.referee.lists import has_an_order
 
 
@@ -42,11 +42,15 @@ def compare(seeds: int) -> Counter[str]:
     for seed in range(seeds):
         rng = random.Random(seed)
         ops = sorted(calls(rng, rng.randint(2, 9), rng.randint(0, 3), 0.12), key=lambda op: op["time"])
-        claimed, is_dirty = ["linearizable-reads"] * (rng.random() < 0.6), rng.random() < 0.3
-        run: Any = SimpleNamespace(claimed=claimed, unjudged={"linearizable-reads"} - {*claimed}, dirty_reads=is_dirty)
-        anomaly = first_anomaly(as_claimed(lists.by_key(Op(n, **op) for n, op in enumerate(ops))[1], run))
+        enforced_opt_ins, is_dirty = ["linearizable-reads"] * (rng.random() < 0.6), rng.random() < 0.3
+        run: Any = SimpleNamespace(
+            enforced_opt_ins=enforced_opt_ins,
+            unchecked={"linearizable-reads"} - {*enforced_opt_ins},
+            dirty_reads=is_dirty,
+        )
+        anomaly = first_anomaly(as_guaranteed(lists.by_key(Op(n, **op) for n, op in enumerate(ops))[1], run))
         assert (anomaly is None) == has_an_order(ops, vars(run)), seed
-        outcomes[anomaly.kind.code if anomaly else "valid"] += 1
+        outcomes[anomaly.kind.code if anomaly else "passed"] += 1
         if anomaly:
             proof = {op.index for call in anomaly.proof for op in call.ops}
             seen = {value for call in anomaly.proof for value in call.seen or ()}

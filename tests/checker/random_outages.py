@@ -31,8 +31,8 @@ class RandomOutages(RandomRun):
             value |= {"client_timeout_s": rng.choice((None, 0.5, 0.5)), "leader_reads": rng.random() < 0.3}
         return value
 
-    def storm(self) -> None:
-        super().storm()
+    def fault_phase(self) -> None:
+        super().fault_phase()
         if self.chance["outage"]:
             self.wait(1)
             self.rng.choice((self.lose_leader, self.lose_leader, self.isolate_leader, self.turn_gray))()
@@ -46,7 +46,7 @@ class RandomOutages(RandomRun):
     def refuse(self) -> None:
         """Writes and connections fail for about a bound, amid whatever may excuse that."""
         rng, hosts = self.rng, self.rng.choice((self.hosts, [self.leader or "n1"]))
-        interludes = (self.hiccup, self.doubtful_fault, self.cut_clients, self.create, self.fall, self.elect)
+        interludes = (self.hiccup, self.uncertain_fault, self.isolate_clients, self.create, self.fall, self.elect)
         self.create()
         for _ in range(rng.randrange(5, 40)):
             self.wait(rng.choice((0.3, 0.6, 0.9)))
@@ -64,10 +64,10 @@ class RandomOutages(RandomRun):
             self.add(9, rng.choice(("fail", "info")), "create", value, server=server, error="full")
         self.create()
 
-    def cut_clients(self) -> None:
+    def isolate_clients(self) -> None:
         if "clients" not in self.faults:
             value = {"fault": "clients", "step": "start", "effects": [], "hosts": [self.rng.choice(self.hosts)]}
-            self.faults["clients"] = ("cut-clients", value | {"cuts_clients": True})
+            self.faults["clients"] = ("isolate-clients", value | {"cuts_clients": True})
             self.do(*self.faults["clients"])
 
     def lose_leader(self) -> None:
@@ -99,10 +99,10 @@ class RandomOutages(RandomRun):
             ("loss", {"degraded": {one: [other]}}),
             ("partition", {"drops": {one: [other]}}),
         ]
-        for number, (kind, effect) in enumerate(rng.sample(faults, rng.choice((1, 1, 2)))):
+        for number, (fault_type, effect) in enumerate(rng.sample(faults, rng.choice((1, 1, 2)))):
             value = {"fault": f"gray{number}", "step": "start", "effects": [effect]}
-            self.faults[f"gray{number}"] = (kind, value)
-            self.do(kind, value)
+            self.faults[f"gray{number}"] = (fault_type, value)
+            self.do(fault_type, value)
         for host in self.voters:
             if host not in self.down and rng.random() < 0.9:
                 self.look(host)
@@ -114,7 +114,7 @@ class RandomOutages(RandomRun):
 
     def linger(self, most_s: float) -> None:
         began = self.now
-        interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot, self.fall]
+        interludes = [self.hiccup, self.hiccup, self.uncertain_fault, self.crash_loop, self.reboot, self.fall]
         interludes = self.rng.sample(interludes, self.rng.choice((1, 1, 2, 3)))
         interludes += [self.status, self.status, self.create, self.name_leader] * bool(self.chance["witness"])
         for _ in range(self.rng.randrange(8 if self.chance["witness"] else 6)):
@@ -162,20 +162,20 @@ class RandomOutages(RandomRun):
             longest = {"longest_ns": rng.choice((delay, delay, *DELAYS))} if rng.random() < 0.7 else {}
             self.report(host, "recovered", longest | still)
 
-    def doubtful_fault(self) -> None:
+    def uncertain_fault(self) -> None:
         """A fault that fails, stays in doubt, or has no evidence."""
         rng = self.rng
-        kind, effects = self.fault()
-        value = {"fault": "doubtful", "step": "start", "effects": effects}
+        fault_type, effects = self.fault()
+        value = {"fault": "uncertain", "step": "start", "effects": effects}
         answer = rng.choice(("fail", "fail", "fail", "info", "ok"))
-        self.nemesis("invoke", kind, value)
+        self.nemesis("invoke", fault_type, value)
         self.wait(rng.choice((0.1, 1, 5, 100 if rng.random() < 0.1 else 1)))
         if rng.random() < 0.3:
             rng.choice((self.hiccup, self.reboot, self.status))()
-        self.add("nemesis", answer, kind, value)
+        self.add("nemesis", answer, fault_type, value)
         if answer != "fail":
             self.wait(4)
-            self.do(kind, {"fault": "doubtful", "step": "stop", "effects": []})
+            self.do(fault_type, {"fault": "uncertain", "step": "stop", "effects": []})
 
     def restart(self, hosts: list[str], boot_s: float) -> None:
         for host in hosts:

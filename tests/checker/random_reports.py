@@ -34,7 +34,7 @@ class RandomReports:
         self.last_leader = ""
         self.reports_epochs = rng.random() < 0.97
         self.faults: dict[str, tuple[str, Value]] = {}  # the active ones: name -> kind and value of the start
-        self.cut_off: dict[str, set[str]] = {host: set() for host in self.hosts}
+        self.isolated: dict[str, set[str]] = {host: set() for host in self.hosts}
         self.down: set[str] = set()
         self.starved: list[str] = []
         self.created = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.checker.random_reports import SECOND, RandomReports, Value
-from tests.checker.referee.trial import JUDGES
+from tests.checker.referee.trial import CHECKS
 
 
 class RandomRun(RandomReports):
@@ -32,8 +32,8 @@ class RandomRun(RandomReports):
             for other in self.voters
             if other != host
             and other not in self.down
-            and other not in self.cut_off[host]
-            and host not in self.cut_off[other]
+            and other not in self.isolated[host]
+            and host not in self.isolated[other]
         ]
 
     def starve(self) -> None:
@@ -256,41 +256,41 @@ class RandomRun(RandomReports):
     def fault(self) -> tuple[str, list[Value] | None]:
         rng = self.rng
         victims = rng.sample(self.hosts, rng.choice((1, 1, 1, 2)))
-        kind = rng.choice((*["partition"] * 3, "kill", "kill", "pause", "clock", "disk", "loss", "link"))
+        fault_type = rng.choice((*["partition"] * 3, "kill", "kill", "pause", "clock", "disk", "loss", "link"))
         if self.leader and rng.random() < 0.5:
             victims = [self.leader]
         rest = [host for host in self.hosts if host not in victims]
         if self.goes_wrong("unknown-effect"):
             shakes: Value = {"shakes": {"all": victims}}
             return rng.choice(("partition", "quake")), rng.choice((None, [shakes], [shakes, {"down": victims}]))
-        if kind == "partition":
+        if fault_type == "partition":
             drops = {host: list(rest) for host in victims}
             if rng.random() < 0.85:
                 drops |= {host: list(victims) for host in rest}
-            return kind, [{"drops": drops}]
-        if kind == "link":
+            return fault_type, [{"drops": drops}]
+        if fault_type == "link":
             one, other = rng.sample(self.hosts, 2)
             return "partition", [{"drops": {one: [other], other: [one]} if rng.random() < 0.8 else {one: [other]}}]
-        if kind == "loss":
-            return kind, [{"degraded": {victims[0]: rest[:2]}}]
-        if kind == "disk" and victims[0] in self.hosts[1::2]:
-            kind = "cpu"
-        effects: list[Value] = [{{"kill": "down", "pause": "paused"}.get(kind, kind): victims}]
+        if fault_type == "loss":
+            return fault_type, [{"degraded": {victims[0]: rest[:2]}}]
+        if fault_type == "disk" and victims[0] in self.hosts[1::2]:
+            fault_type = "cpu"
+        effects: list[Value] = [{{"kill": "down", "pause": "paused"}.get(fault_type, fault_type): victims}]
         if rng.random() < 0.05:
             effects.append({"degraded": {victims[0]: [victims[0], *rest]}})
-        return kind, effects
+        return fault_type, effects
 
-    def nemesis(self, type: str, kind: str, value: Value) -> None:
+    def nemesis(self, type: str, fault_type: str, value: Value) -> None:
         more = {}
         if type == "ok" and self.rng.random() < 0.9:
             more = {"evidence": {host: {"seen": True} for host in self.hosts[:1]}}
         if value.get("effects", 0) is None or (type != "invoke" and self.rng.random() < 0.2):
             value = {name: v for name, v in value.items() if name != "effects"}
-        self.add("nemesis", type, kind, {**value, **more})
+        self.add("nemesis", type, fault_type, {**value, **more})
 
-    def do(self, kind: str, value: Value) -> None:
+    def do(self, fault_type: str, value: Value) -> None:
         """An `invoke` of a fault, what follows from it on the servers, and its answer."""
-        self.nemesis("invoke", kind, value)
+        self.nemesis("invoke", fault_type, value)
         self.wait(0.1)
         answer = "ok"
         if self.goes_wrong("fault-answer"):
@@ -303,27 +303,27 @@ class RandomRun(RandomReports):
             self.heal(value["fault"])
             self.wait(0.1)
         if answer:
-            self.nemesis(answer, kind, value)
+            self.nemesis(answer, fault_type, value)
         if not first and happens:
             self.wait(0.1)
             self.inject(value)
         if answer in ("info", "") and value["step"] == "stop":
             self.wait(0.3)
-            self.nemesis("invoke", kind, value)
+            self.nemesis("invoke", fault_type, value)
             self.wait(0.1)
-            self.nemesis("ok", kind, value)
+            self.nemesis("ok", fault_type, value)
             if not happens:
                 self.inject(value)
 
     def inject(self, value: Value) -> None:
         effects = [] if value["step"] == "stop" else value["effects"] or []
-        self.cut_off = {host: set() for host in self.cut_off}
+        self.isolated = {host: set() for host in self.isolated}
         active = [e for name, (_, v) in self.faults.items() if name != value["fault"] for e in v["effects"] or []]
         down: set[str] = set()
         for effect in [*active, *effects]:
             down |= set(effect.get("down", ()))
             for host, others in effect.get("drops", {}).items():
-                self.cut_off[host] |= set(others)
+                self.isolated[host] |= set(others)
         for host in sorted(down - self.down):
             if self.rng.random() < 0.8:
                 self.report(host, "stopped", {"how": "signal", "code": 9})
@@ -337,19 +337,19 @@ class RandomRun(RandomReports):
 
     def begin_fault(self) -> None:
         rng = self.rng
-        kind, effects = self.fault()
+        fault_type, effects = self.fault()
         value: Value = {"fault": f"f{len(self.faults) + rng.randrange(100)}", "step": "start", "effects": effects}
-        if kind == "clock" and self.rng.random() < 0.3:
+        if fault_type == "clock" and self.rng.random() < 0.3:
             value["runs_ordinarily"] = True
-        self.faults[value["fault"]] = (kind, value)
-        self.do(kind, value)
+        self.faults[value["fault"]] = (fault_type, value)
+        self.do(fault_type, value)
         if self.goes_wrong("flurry"):
             self.flurry()
         if self.rng.random() < 0.1:
             changed = {**value, "step": "change", "effects": self.rng.choice(([], effects, self.fault()[1]))}
-            self.faults[value["fault"]] = (kind, changed)
+            self.faults[value["fault"]] = (fault_type, changed)
             self.wait(0.5)
-            self.do(kind, changed)
+            self.do(fault_type, changed)
         if self.goes_wrong("toggle"):
             self.wait(0.5)
             self.report(rng.choice(self.hosts), "toggle", {"fault": value["fault"], "cut": True})
@@ -379,8 +379,8 @@ class RandomRun(RandomReports):
 
     def end_fault(self) -> None:
         name = self.rng.choice(sorted(self.faults))
-        kind, _ = self.faults.pop(name)
-        self.do(kind, {"fault": name, "step": "stop", "effects": []})
+        fault_type, _ = self.faults.pop(name)
+        self.do(fault_type, {"fault": name, "step": "stop", "effects": []})
 
     def react(self) -> None:
         """After a fault: who lost the quorum steps down, and a new leader is elected."""
@@ -430,7 +430,7 @@ class RandomRun(RandomReports):
         if rng.random() < 0.05:
             value["unjudged"] = rng.sample(["durability", "best-history", "evidence", "epochs"], 2)
         if rng.random() < 0.01:
-            value["unjudged"] = [name for name in JUDGES if name != "catch-up"]  # that goes with `convergence`
+            value["unjudged"] = [name for name in CHECKS if name != "catch-up"]  # that goes with `convergence`
         if rng.random() < 0.1:
             value["lease_s"] = rng.choice((0.5, 2, 30))
         return value
@@ -441,7 +441,7 @@ class RandomRun(RandomReports):
         self.add("controller", "info", "phase", {"phase": name})
         self.wait(0.2)
 
-    def storm(self) -> None:
+    def fault_phase(self) -> None:
         rng = self.rng
         self.phase("storm")
         for _ in range(rng.randrange(not self.chance["outage"], 4)):
@@ -462,7 +462,7 @@ class RandomRun(RandomReports):
             self.create()
         old = rng.random() < 0.1
         if self.chance["outage"] or rng.random() < 0.7:
-            self.storm()
+            self.fault_phase()
         if rng.random() < 0.95:
             self.phase("core" if old else "majority")
             if rng.random() < (0.15 if self.chance["outage"] else 0.7):

@@ -11,39 +11,39 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.facts.fact import ON_HOSTS
 from onethrone.checker.verdict import check
-from onethrone.nemesis.faults import KINDS
-from tests.checker.story import Story, good
+from onethrone.nemesis.faults import FAULT_TYPES
+from tests.checker.history_builder import HistoryBuilder, good
 
 ROOT = Path(__file__).parents[2]
 HISTORIES = ROOT / "tests" / "histories"
 
 
 def test_results_come_with_safety_first(tmp_path: Path) -> None:
-    names = list(catalog.promises_of(AMONG_SERVERS))
+    names = list(catalog.guarantees_of(AMONG_SERVERS))
     assert list(good().check(tmp_path).to_dict()["results"]) == names
     assert names.index("unique-leader") < names.index("convergence")
 
 
-def both_broken() -> Story:
+def both_violated() -> HistoryBuilder:
     """Nobody leads for long enough to break `convergence`, and then two servers lead one epoch."""
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.create(1, at=1.0)
-    story.stopped("n3", at=1.5)
-    story.state("n1", at=1.6)
-    story.state("n2", at=1.6)
-    story.started("n3", at=1.7)
-    story.state("n3", at=1.71)
-    story.lead("n2", 1, at=8.0)
-    story.end(at=9.0)
-    return story
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.create(1, at=1.0)
+    builder.stopped("n3", at=1.5)
+    builder.state("n1", at=1.6)
+    builder.state("n2", at=1.6)
+    builder.started("n3", at=1.7)
+    builder.state("n3", at=1.71)
+    builder.lead("n2", 1, at=8.0)
+    builder.end(at=9.0)
+    return builder
 
 
-def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke_before(tmp_path: Path) -> None:
-    verdict = both_broken().check(tmp_path)
-    assert {*verdict.broken} >= {"unique-leader", "convergence"}
-    assert verdict.violations[0].promise == "convergence"
-    first = next(v for v in verdict.violations if catalog.promises()[v.promise].category == "safety")
+def test_the_summary_names_the_first_violation_of_safety_although_liveness_was_violated_before(tmp_path: Path) -> None:
+    verdict = both_violated().check(tmp_path)
+    assert {*verdict.violated} >= {"unique-leader", "convergence"}
+    assert verdict.violations[0].guarantee == "convergence"
+    first = next(v for v in verdict.violations if catalog.guarantees()[v.guarantee].category == "safety")
     assert verdict.summary.startswith("Invalid: Two leaders in epoch 1. ")
     assert f"The worst violation, at {first.time / 1e9:g} s: {first.message}." in verdict.summary
 
@@ -55,27 +55,29 @@ def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> N
     assert "Broken: convergence. At " in verdict.summary
 
 
-def test_a_system_that_0_1_could_not_judge_by_best_history_is_judged_by_neither_of_its_parts(tmp_path: Path) -> None:
-    story = good()
-    story.entries[0][2].value["unjudged"] = ["best-history"]
-    verdict = story.check(tmp_path)
-    unjudged = [r.name for r in verdict.results if not r.judged and r.name not in ("votes", "stored")]
-    assert unjudged == ["leader-history", "durability", "linearizable-reads", "linearizable"]
+def test_a_system_that_0_1_could_not_check_by_best_history_is_checked_by_neither_of_its_parts(tmp_path: Path) -> None:
+    builder = good()
+    builder.entries[0][2].value["unjudged"] = ["best-history"]
+    verdict = builder.check(tmp_path)
+    unchecked = [r.name for r in verdict.results if not r.checked and r.name not in ("votes", "stored")]
+    assert unchecked == ["leader-history", "durability", "linearizable-reads", "linearizable"]
 
 
 @pytest.mark.parametrize(
-    ("history", "broken"),
+    ("history", "violated"),
     [("bad-leader-behind-its-quorum", "leader-history"), ("bad-acknowledged-value-lost", "durability")],
 )
-def test_what_leaders_show_and_what_clients_saw_are_judged_and_counted_by_themselves(history: str, broken: str) -> None:
+def test_what_leaders_show_and_what_clients_saw_are_checked_and_counted_by_themselves(
+    history: str, violated: str
+) -> None:
     results = {result.name: result for result in check(HISTORIES / f"{history}.jsonl").results}
     parts = {name: results[name] for name in catalog.RENAMED["best-history"]}
-    assert {name for name, result in parts.items() if result.valid is False} == {broken}
-    assert {name: result.violation_count for name, result in parts.items() if result.violation_count} == {broken: 1}
+    assert {name for name, result in parts.items() if result.valid is False} == {violated}
+    assert {name: result.violation_count for name, result in parts.items() if result.violation_count} == {violated: 1}
     assert parts["leader-history"].stats.keys().isdisjoint(parts["durability"].stats)
 
 
-def test_an_old_name_means_each_promise_that_it_became() -> None:
+def test_an_old_name_means_each_guarantee_that_it_became() -> None:
     assert catalog.current_names(["evidence", "best-history", "durability"]) == (
         "evidence",
         "leader-history",
@@ -97,9 +99,13 @@ def strings(file: Path) -> set[str]:
 
 
 def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -> None:
-    kinds = KINDS.keys() - {*ON_HOSTS, "stop", "slow"}  # effects, the step that ends a fault, an answer to a lookup
-    assert kinds
-    by_file = {file.name: strings(file) & kinds for file in (ROOT / "checker").rglob("*.py")}
+    fault_types = FAULT_TYPES.keys() - {
+        *ON_HOSTS,
+        "stop",
+        "slow",
+    }  # effects, the step that ends a fault, an answer to a lookup
+    assert fault_types
+    by_file = {file.name: strings(file) & fault_types for file in (ROOT / "checker").rglob("*.py")}
     by_file["no_crash.py"] -= {"power-cut"}  # no effect tells it from a kill
     by_file["vacuity.py"] -= {"add-member", "remove-member", "replace-member"}  # nor these from another request
     by_file["signs.py"] -= {"step-down"}  # it has no effect

@@ -12,14 +12,14 @@ import pytest
 from click.testing import CliRunner
 
 from onethrone.harness.cli.check import command
-from tests.checker.story import good
+from tests.checker.history_builder import good
 
 HISTORIES = Path(__file__).parent.parent / "histories"
 
 
 @pytest.mark.parametrize(
     ("name", "code"),
-    [("good-run", 0), ("bad-two-leaders-in-one-epoch", 1), ("unknown-cut-off", 2), ("malformed-role", 254)],
+    [("good-run", 0), ("bad-two-leaders-in-one-epoch", 1), ("inconclusive-cut-off", 2), ("malformed-role", 254)],
 )
 def test_the_exit_code_is_the_verdict(name: str, code: int) -> None:
     result = CliRunner().invoke(command, [str(HISTORIES / f"{name}.jsonl")])
@@ -31,8 +31,8 @@ def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
     lines = result.stdout.splitlines()
     assert lines[0].startswith("Invalid: n3 stayed leader for ")
     assert "Broken: stepping-down. At 3.72 s: n3 led epoch 1 without a quorum" in lines[0]
-    assert any(line.split()[:2] == ["stepping-down", "INVALID"] for line in lines)
-    assert any(line.split()[:2] == ["epochs", "valid"] for line in lines)
+    assert any(line.split()[:2] == ["stepping-down", "FAILED"] for line in lines)
+    assert any(line.split()[:2] == ["epochs", "passed"] for line in lines)
     assert "n3, the leader, is cut off from n1 and n2 (until" in result.stdout
     assert "ops 10, 21, 32; servers n3" in result.stdout
 
@@ -90,7 +90,7 @@ def test_bytes_of_no_text_at_the_end_are_an_error_with_the_line(tmp_path: Path) 
     assert "not an op: " in result.stderr
 
 
-@pytest.mark.parametrize("name", ["good-run", "bad-two-leaders-in-one-epoch", "unknown-cut-off"])
+@pytest.mark.parametrize("name", ["good-run", "bad-two-leaders-in-one-epoch", "inconclusive-cut-off"])
 def test_a_compressed_history_has_the_same_verdict(name: str, tmp_path: Path) -> None:
     text = (HISTORIES / f"{name}.jsonl").read_bytes()
     (tmp_path / "history.jsonl.gz").write_bytes(gzip.compress(text))

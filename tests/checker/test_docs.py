@@ -1,4 +1,4 @@
-"""docs/history.md and docs/judging.md against the code: the example is valid, and they have every field and effect."""
+"""docs/history.md and docs/checking.md against the code: the example is valid, and they have every field and effect."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
 
-PAGES = {name: (Path(__file__).parents[2] / "docs" / name).read_text() for name in ("history.md", "judging.md")}
+PAGES = {name: (Path(__file__).parents[2] / "docs" / name).read_text() for name in ("history.md", "checking.md")}
 PAGE = "".join(PAGES.values())
 
 
@@ -33,7 +33,7 @@ def test_the_example_of_the_docs_is_valid(tmp_path: Path) -> None:
     assert verdict.valid is True, verdict.summary
 
 
-def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
+def test_the_example_of_the_docs_does_not_pass_by_luck(tmp_path: Path) -> None:
     (tmp_path / "history.jsonl").write_text(example().replace('"read-all","value":[[1,1]]', '"read-all","value":[]', 1))
     assert check(tmp_path).valid is False
 
@@ -46,8 +46,8 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.ServerEntry,
         schema.EnsembleSettings,
         schema.QuorumRule,
-        schema.Bounds,
-        schema.FastBounds,
+        schema.Deadlines,
+        schema.FastDeadlines,
         schema.Phase,
         schema.State,
         schema.Started,
@@ -63,8 +63,8 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.Stream,
         schema.End,
         schema.LeaseTerms,
-        schema.Replication,
-        schema.Act,
+        schema.RecordedReplication,
+        schema.WorkReport,
         schema.Lead,
         schema.Want,
     ],
@@ -86,9 +86,9 @@ def documented(name: str) -> bool:
     return f"`{name}`" in PAGE or f'"{name}":' in PAGE
 
 
-def test_every_f_effect_and_promise_is_documented() -> None:
+def test_every_f_effect_and_guarantee_is_documented() -> None:
     names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all"}
-    names |= {*catalog.promises(), *catalog.RENAMED}
+    names |= {*catalog.guarantees(), *catalog.RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert [kind for kind in {*ON_HOSTS, *ON_LINKS, "names"} - {"name"} if f'{{"{kind}": ' not in PAGE] == []
 
@@ -96,6 +96,6 @@ def test_every_f_effect_and_promise_is_documented() -> None:
 def test_every_section_that_the_checker_cites_exists() -> None:
     headings = {(name, title) for name, text in PAGES.items() for title in re.findall(r"(?m)^#+ `?([^`\n]+)`?$", text)}
     source = " ".join(word for file in Path(checker.__path__[0]).rglob("*.py") for word in file.read_text().split())
-    cited = set(re.findall(r'docs/(history\.md|judging\.md), "([^"]+)"', source))
+    cited = set(re.findall(r'docs/(history\.md|checking\.md), "([^"]+)"', source))
     assert len(cited) > 20
     assert cited - headings == set()

@@ -1,4 +1,4 @@
-"""What counts in a run whose timeouts were divided, and when its faults are held (docs/judging.md, "Fast runs")."""
+"""What counts in a run whose timeouts were divided, and when its faults are held (docs/checking.md, "Fast runs")."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from onethrone.checker.custom import Violation
 from onethrone.checker.history import Op
 from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness.results import verdict_file
-from tests.checker.lease_story import LeaseStory, handover
-from tests.checker.shared_stories import (
+from tests.checker.history_builder import HistoryBuilder, good
+from tests.checker.lease_builder import LeaseHistoryBuilder, handover
+from tests.checker.shared_histories import (
     FAST,
     FAST_LEASE,
     about,
-    judged,
-    leader_cut_off,
+    checked,
+    isolated_leader,
     led,
     no_put_fails,
     outage,
     with_put,
 )
-from tests.checker.story import Story, good
 
 
 @pytest.mark.parametrize(
-    ("elected_s", "steps_down_s", "broken", "listed"),
+    ("elected_s", "steps_down_s", "violated", "listed"),
     [
         (2, 1, [], []),
         (8, 1, [], ["no-leader"]),
@@ -36,11 +36,11 @@ from tests.checker.story import Story, good
         (8, 7, ["stepping-down"], ["no-leader"]),
     ],
 )
-def test_only_a_wait_beyond_the_users_own_bound_counts(
-    elected_s: float, steps_down_s: float, broken: list[str], listed: list[str], tmp_path: Path
+def test_only_a_wait_beyond_the_users_own_deadline_counts(
+    elected_s: float, steps_down_s: float, violated: list[str], listed: list[str], tmp_path: Path
 ) -> None:
     verdict = outage(elected_s, steps_down_s).check(tmp_path)
-    assert (verdict.valid, verdict.broken) == (not broken, broken)
+    assert (verdict.valid, verdict.violated) == (not violated, violated)
     assert [miss["code"] for miss in verdict.to_dict().get("fast_misses", [])] == listed
     for text in (verdict.summary, verdict.caveats):
         assert "divided by 10, but the bounds are those of your own settings: 12 s for convergence and 6 s" in text
@@ -53,38 +53,38 @@ def test_the_verdict_of_any_other_run_says_nothing_of_speed(tmp_path: Path) -> N
 
 
 def test_a_violation_that_rests_on_no_timing_counts_at_any_speed(tmp_path: Path) -> None:
-    story = good(**FAST)
-    story.drop("read-all", at=8.11)
-    story.drop("read-all", at=8.1)
-    story.read_all("n1", [[1, 3]], at=8.1)
-    assert story.check(tmp_path).broken == ["durability"]
+    builder = good(**FAST)
+    builder.drop("read-all", at=8.11)
+    builder.drop("read-all", at=8.1)
+    builder.read_all("n1", [[1, 3]], at=8.1)
+    assert builder.check(tmp_path).violated == ["durability"]
 
 
 def test_an_overlap_is_unconfirmed_in_a_fast_run_and_counts_in_any_other(tmp_path: Path) -> None:
-    assert handover(stops_at=25).check(tmp_path).broken == ["mutual-exclusion"]
+    assert handover(stops_at=25).check(tmp_path).violated == ["mutual-exclusion"]
     verdict = handover(stops_at=25, run=FAST_LEASE | {"claimed": ["lease-expiry"]}).check(tmp_path)
-    assert (verdict.valid, {reason.code for reason in verdict.unknown}) == ("unknown", {"unconfirmed"})
-    assert [violation.code for violation in verdict.unconfirmed] == ["overlap", "acted-after-expiry"]
+    assert (verdict.valid, {reason.code for reason in verdict.inconclusive}) == ("unknown", {"unconfirmed"})
+    assert [violation.code for violation in verdict.unconfirmed] == ["overlap", "worked-after-expiry"]
 
 
-@pytest.mark.parametrize(("acts_at", "valid", "listed"), [(20, True, 0), (40, True, 1), (85, False, 0)])
-def test_a_takeover_has_the_users_own_bound(acts_at: float, valid: bool, listed: int, tmp_path: Path) -> None:
-    story = LeaseStory(run=FAST_LEASE, takeover_s=60)
-    story.acts("n2", 1, 10)
-    story.kill("n2", 10)
-    story.acts("n3", acts_at, 100)
-    verdict = story.finish(100).check(tmp_path)
+@pytest.mark.parametrize(("works_at", "valid", "listed"), [(20, True, 0), (40, True, 1), (85, False, 0)])
+def test_a_failover_has_the_users_own_deadline(works_at: float, valid: bool, listed: int, tmp_path: Path) -> None:
+    builder = LeaseHistoryBuilder(run=FAST_LEASE, takeover_s=60)
+    builder.works("n2", 1, 10)
+    builder.kill("n2", 10)
+    builder.works("n3", works_at, 100)
+    verdict = builder.finish(100).check(tmp_path)
     assert (verdict.valid, len(verdict.fast_misses)) == (valid, listed)
 
 
-def test_a_custom_promise_rests_on_timing_unless_it_says_otherwise(tmp_path: Path) -> None:
+def test_a_custom_guarantee_rests_on_timing_unless_it_says_otherwise(tmp_path: Path) -> None:
     def at_any_speed(ops: Iterable[Op]) -> Iterator[Violation]:
         return no_put_fails(ops)
 
     at_any_speed.rests_on_timing = False  # type: ignore[attr-defined]
-    story = with_put(promises={"mine": "mine.py:mine"}, **FAST)
-    assert judged(story, tmp_path, at_any_speed).broken == ["mine"]
-    verdict_file.write(judged(story, tmp_path), tmp_path / "results.json")
+    builder = with_put(promises={"mine": "mine.py:mine"}, **FAST)
+    assert checked(builder, tmp_path, at_any_speed).violated == ["mine"]
+    verdict_file.write(checked(builder, tmp_path), tmp_path / "results.json")
     again = verdict_file.recheck(tmp_path)
     assert (again.valid, [violation.code for violation in again.unconfirmed]) == ("unknown", ["own:mine"])
 
@@ -92,9 +92,9 @@ def test_a_custom_promise_rests_on_timing_unless_it_says_otherwise(tmp_path: Pat
 # ---- holding the faults ----------------------------------------------------------------------------------------------
 
 
-def late(story: Story) -> list[float]:
+def late(builder: HistoryBuilder) -> list[float]:
     """The first and the last time at which the watch says that the cluster is late; nothing if it never does."""
-    watch, ops, times_s = ConvergenceWatch(0.4), story.ops, []
+    watch, ops, times_s = ConvergenceWatch(0.4), builder.ops, []
     for now_ns in range(0, 60 * 10**9, 20_000_000):
         while ops and ops[0].time <= now_ns:
             watch.feed([ops.pop(0)])
@@ -103,22 +103,22 @@ def late(story: Story) -> list[float]:
     return times_s[:1] + times_s[-1:]
 
 
-def test_faults_are_held_from_the_fast_bound_until_the_cluster_converges_or_has_missed_the_users_own() -> None:
-    assert late(leader_cut_off(**FAST)) == []
-    assert late(leader_cut_off(elected_s=9.0, **FAST)) == [about(2.02 + 3), about(9.05)]
-    assert late(leader_cut_off(elected_s=None, **FAST)) == [about(2.02 + 3), about(2.02 + 4 / 3 * 12)]
-    assert late(leader_cut_off(steps_down_s=None, **FAST)) == [about(2.02 + 1.5), about(2.02 + 4 / 3 * 6)]
-    assert late(leader_cut_off(elected_s=None)) == []
+def test_faults_are_held_from_the_fast_deadline_until_the_cluster_converges_or_has_missed_the_users_own() -> None:
+    assert late(isolated_leader(**FAST)) == []
+    assert late(isolated_leader(elected_s=9.0, **FAST)) == [about(2.02 + 3), about(9.05)]
+    assert late(isolated_leader(elected_s=None, **FAST)) == [about(2.02 + 3), about(2.02 + 4 / 3 * 12)]
+    assert late(isolated_leader(steps_down_s=None, **FAST)) == [about(2.02 + 1.5), about(2.02 + 4 / 3 * 6)]
+    assert late(isolated_leader(elected_s=None)) == []
 
 
 def test_faults_are_held_while_a_majority_with_a_leader_refuses_writes() -> None:
-    story = led(client_timeout_s=1, **FAST)
+    builder = led(client_timeout_s=1, **FAST)
     for second in range(1, 10):
-        story.create(second, at=second, type="ok" if second in (1, 9) else "fail")
-    assert late(story) == [about(1.01 + 3 + 1), about(9.0)]
+        builder.create(second, at=second, type="ok" if second in (1, 9) else "fail")
+    assert late(builder) == [about(1.01 + 3 + 1), about(9.0)]
 
 
 def test_a_host_that_is_starved_for_ever_does_not_hold_the_faults_for_ever() -> None:
-    story = leader_cut_off(elected_s=None, **FAST | {"bounds": FAST["bounds"] | {"boot_s": 3}})
-    story.add("n1", "info", "starved", {"late_ns": 150_000_000}, at=6.0)
-    assert late(story) == [about(2.02 + 3), about(2.02 + 4 + 4 * 12)]
+    builder = isolated_leader(elected_s=None, **FAST | {"bounds": FAST["bounds"] | {"boot_s": 3}})
+    builder.add("n1", "info", "starved", {"late_ns": 150_000_000}, at=6.0)
+    assert late(builder) == [about(2.02 + 3), about(2.02 + 4 + 4 * 12)]

@@ -27,15 +27,15 @@ def named(*prefixes: str) -> list[Any]:
     return [pytest.param(p, id=p.stem) for p in HISTORIES if p.stem.startswith(prefixes)]
 
 
-def broken(verdict: Verdict) -> set[str]:
+def violated(verdict: Verdict) -> set[str]:
     return {result.name for result in verdict.results if result.valid is False}
 
 
-@pytest.mark.parametrize("path", named("good", "bad", "unknown"))
+@pytest.mark.parametrize("path", named("good", "bad", "inconclusive"))
 def test_a_history_has_its_verdict(path: Path) -> None:
     expected, verdict = expected_verdict(path), check(path)
     assert verdict.valid == expected["valid"], verdict.summary
-    assert broken(verdict) == set(expected["broken"])
+    assert violated(verdict) == set(expected["violated"])
     text = "\n".join([verdict.summary, *verdict.reasons, *(v.message for v in verdict.violations)])
     for phrase in expected["says"]:
         assert phrase in text
@@ -54,7 +54,7 @@ def test_a_violation_names_ops_servers_and_time(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", named("bad"))
-def test_a_violation_of_liveness_has_a_span_with_its_bound_inside_and_no_other_violation_has_one(path: Path) -> None:
+def test_a_violation_of_liveness_has_a_span_with_its_deadline_inside_and_no_other_violation_has_one(path: Path) -> None:
     verdict = check(path)
     for result in verdict.results:
         for violation in result.violations:
@@ -63,8 +63,8 @@ def test_a_violation_of_liveness_has_a_span_with_its_bound_inside_and_no_other_v
                 continue
             assert violation.since is not None
             assert violation.until is not None
-            bound_ns = round(result.stats["bound_s"] * 1e9)
-            assert violation.since + bound_ns == violation.time < violation.until
+            deadline_ns = round(result.stats["deadline_s"] * 1e9)
+            assert violation.since + deadline_ns == violation.time < violation.until
             assert f"for {seconds(violation.until - violation.since)} s (" in violation.message
 
 
@@ -78,21 +78,21 @@ def test_a_violation_without_a_span_has_no_such_fields_in_results_json() -> None
 
 
 @pytest.mark.parametrize("path", named("bad"))
-def test_a_bad_history_is_found_by_exactly_the_promise_that_it_breaks(path: Path) -> None:
+def test_a_bad_history_is_found_by_exactly_the_guarantee_that_it_violates(path: Path) -> None:
     """So no other promise finds it by luck: the test of the test."""
-    (promise,) = expected_verdict(path)["broken"]
-    assert broken(check(path)) == {promise}
+    (guarantee,) = expected_verdict(path)["violated"]
+    assert violated(check(path)) == {guarantee}
 
 
-def test_every_promise_has_a_bad_history() -> None:
-    promises = {promise for path in HISTORIES for promise in expected_verdict(path).get("broken", [])}
-    assert promises == catalog.promises_of(AMONG_SERVERS).keys()
+def test_every_guarantee_has_a_bad_history() -> None:
+    guarantees = {guarantee for path in HISTORIES for guarantee in expected_verdict(path).get("violated", [])}
+    assert guarantees == catalog.guarantees_of(AMONG_SERVERS).keys()
 
 
 def test_every_history_has_a_verdict_and_the_other_way_round() -> None:
     verdicts = {p.name.removesuffix(".verdict.json") for p in FOLDER.glob("*.verdict.json")}
     assert verdicts == {p.stem for p in HISTORIES}
-    assert all(p.stem.startswith(("good-", "bad-", "unknown-", "malformed-")) for p in HISTORIES)
+    assert all(p.stem.startswith(("good-", "bad-", "inconclusive-", "malformed-")) for p in HISTORIES)
 
 
 @pytest.mark.parametrize("path", named("malformed"))

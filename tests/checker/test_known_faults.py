@@ -8,19 +8,19 @@ import pytest
 
 from onethrone.checker.history import HistoryError
 from tests.checker.comparison import checked, compare_file
-from tests.checker.known_faults import MALFORMED, MISJUDGED
-from tests.checker.referee.answers import INVALID, UNKNOWN
-from tests.checker.referee.trial import JUDGES
+from tests.checker.known_faults import MALFORMED, WRONG_VERDICTS
+from tests.checker.referee.answers import FAILED, INCONCLUSIVE
+from tests.checker.referee.trial import CHECKS
 
 
-@pytest.mark.parametrize("row", MISJUDGED)
-def test_the_checkers_and_the_referee_accuse_the_guilty_and_nobody_else(row: str) -> None:
-    case = MISJUDGED[row]
+@pytest.mark.parametrize("row", WRONG_VERDICTS)
+def test_the_checkers_and_the_referee_blame_the_guilty_and_nobody_else(row: str) -> None:
+    case = WRONG_VERDICTS[row]
     verdicts = checked(case.path)
     assert compare_file(case.path)[1] == []
-    assert verdicts[case.promise] == case.right
-    assert {name for name in JUDGES if verdicts.get(name) == INVALID} == set(case.broken)
-    assert verdicts["verdict"] == (INVALID if case.broken else UNKNOWN)  # too little happens in them to be valid
+    assert verdicts[case.guarantee] == case.right
+    assert {name for name in CHECKS if verdicts.get(name) == FAILED} == set(case.violated)
+    assert verdicts["verdict"] == (FAILED if case.violated else INCONCLUSIVE)  # too little happens in them to be valid
 
 
 @pytest.mark.parametrize("row", MALFORMED)

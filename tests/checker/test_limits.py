@@ -12,7 +12,7 @@ from onethrone.checker.facts.loading import load
 from onethrone.checker.history import HistoryError, Op, Writer, encode, read, reader
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import check
-from tests.checker.story import good
+from tests.checker.history_builder import good
 
 
 @pytest.mark.parametrize(("after_bytes", "ratio", "refused"), [(1, 2, True), (1, 200, False), (10**9, 2, False)])
@@ -30,20 +30,20 @@ def test_a_compressed_history_is_refused_only_if_it_is_large_and_expands_too_muc
         assert check(path).valid is True
 
 
-def test_a_promise_that_is_not_judged_adds_no_violation_to_the_verdict(tmp_path: Path) -> None:
-    story = good()
-    story.create(6, at=3.5)
-    assert story.check(tmp_path).violations
-    story.ops[0].value["unjudged"] = ["durability"]
-    assert not story.check(tmp_path).violations
+def test_a_guarantee_that_is_not_checked_adds_no_violation_to_the_verdict(tmp_path: Path) -> None:
+    builder = good()
+    builder.create(6, at=3.5)
+    assert builder.check(tmp_path).violations
+    builder.ops[0].value["unjudged"] = ["durability"]
+    assert not builder.check(tmp_path).violations
 
 
 def test_notes_on_silent_connections_are_limited() -> None:
-    story = good()
+    builder = good()
     for number in range(2 * tcp_backoff.NOTES_MAX):
-        story.fault(f"s{number}", "partition", [], begin=1.6, end=1.7)
-        story.entries[-1][2].value["evidence"] = {"n1": {"silent_ms": {"a:1": 9000}}}
-    assert len(tcp_backoff.notes(load(story.ops).faults)) == tcp_backoff.NOTES_MAX
+        builder.fault(f"s{number}", "partition", [], begin=1.6, end=1.7)
+        builder.entries[-1][2].value["evidence"] = {"n1": {"silent_ms": {"a:1": 9000}}}
+    assert len(tcp_backoff.notes(load(builder.ops).faults)) == tcp_backoff.NOTES_MAX
 
 
 def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:

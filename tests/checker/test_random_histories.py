@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Callable
 from itertools import pairwise
 
-from tests.checker.random_changes import RandomChanges
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
+from tests.checker.random_membership_changes import RandomChanges
 from tests.checker.referee.case import Case, parse
 from tests.checker.referee.faults import allowances, faults, periods, with_effect
 from tests.checker.referee.members import changes
@@ -72,7 +72,7 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
     "witness": lambda sample: "complete_reports" in sample.run and bool(sample.case.those("status")),
     "unverified fault": lambda sample: not all(fault.verified for fault in faults(sample.case)),
     "fault with a size": lambda sample: any(fault.value.get("size") for fault in faults(sample.case)),
-    "fault that met nothing": lambda sample: any(fault.met_nothing for fault in faults(sample.case)),
+    "fault that met nothing": lambda sample: any(fault.had_no_effect for fault in faults(sample.case)),
     "own name": lambda sample: bool(with_effect(sample.case, "name")),
     "allowance": lambda sample: any(allowances(sample.case)),
 }

@@ -14,10 +14,10 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
 from tests.checker.lease_world import SECOND
 from tests.checker.random_histories import RandomHistory
-from tests.checker.random_leases import LINES, CutRun, LeaseRun, random_lease_history
+from tests.checker.random_leases import LINES, LeaseRun, PartitionRun, random_lease_history
 from tests.fuzz.mutations import dumped, field_changed
 
-VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
+PASSED, FAILED, INCONCLUSIVE = "passed", "failed", "inconclusive"
 
 
 def tiers(first: int) -> pytest.MarkDecorator:
@@ -31,12 +31,12 @@ def verdicts(history: RandomHistory, folder: Path) -> dict[str, str]:
     """The status of each judged promise, and of the run."""
     history.write(folder / "history.jsonl")
     verdict = check(folder / "history.jsonl")
-    whole = {True: VALID, False: INVALID, "unknown": UNKNOWN}[verdict.valid]
-    return {**{result.name: result.status for result in verdict.results if result.judged}, "verdict": whole}
+    whole = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}[verdict.valid]
+    return {**{result.name: result.status for result in verdict.results if result.checked}, "verdict": whole}
 
 
 @tiers(30)
-def test_a_correct_candidate_is_never_accused(seeds: range, tmp_path: Path) -> None:
+def test_a_correct_candidate_is_never_blamed(seeds: range, tmp_path: Path) -> None:
     """It checks its lease before each act.  Pauses fall anywhere, also between that check and its line.
 
     Such a pause makes only one line late.  So where nothing else can defeat the lease, even `strict` does not accuse.
@@ -44,24 +44,24 @@ def test_a_correct_candidate_is_never_accused(seeds: range, tmp_path: Path) -> N
     outcomes = {}
     for seed in seeds:
         run = LeaseRun(seed, bug=None)
-        takeover_s = run.safe_takeover_steps * run.setup.step_ns / SECOND
+        deadline_s = run.safe_failover_steps * run.setup.step_ns / SECOND
         setup, clocks = run.setup, any(event.f == "clock" for event in run.world.events)
         strict = bool(setup.stores) and not (setup.probed or setup.volatile or clocks)
-        run.terms |= {"strict": strict, "takeover_s": takeover_s, "grace_s": run.terms["duration_s"]}
+        run.terms |= {"strict": strict, "takeover_s": deadline_s, "grace_s": run.terms["duration_s"]}
         outcomes[seed] = verdicts(run.history(), tmp_path)["verdict"]
-    assert [seed for seed in seeds if outcomes[seed] == INVALID] == []
-    assert Counter(outcomes.values())[VALID] > len(seeds) // 3
+    assert [seed for seed in seeds if outcomes[seed] == FAILED] == []
+    assert Counter(outcomes.values())[PASSED] > len(seeds) // 3
 
 
 @tiers(12)
-def test_a_long_overlap_under_a_cut_is_never_valid_whatever_the_short_stalls(seeds: range, tmp_path: Path) -> None:
+def test_a_long_overlap_under_a_partition_never_passes_whatever_the_short_stalls(seeds: range, tmp_path: Path) -> None:
     outcomes = {}
     for seed in seeds:
-        run = CutRun(seed, bug=("blocks", "never-stops")[seed % 2], stores=(1, 3)[seed // 2 % 2], volatile=False)
+        run = PartitionRun(seed, bug=("blocks", "never-stops")[seed % 2], stores=(1, 3)[seed // 2 % 2], volatile=False)
         if run.longest_overlap_ns() >= 3 * run.setup.lease_ns:
             outcomes[seed] = verdicts(run.history(folded=True), tmp_path)["mutual-exclusion"]
-    assert [seed for seed, outcome in outcomes.items() if outcome not in (INVALID, UNKNOWN)] == []
-    assert Counter(outcomes.values())[INVALID] > len(seeds) * 3 // 4
+    assert [seed for seed, outcome in outcomes.items() if outcome not in (FAILED, INCONCLUSIVE)] == []
+    assert Counter(outcomes.values())[FAILED] > len(seeds) * 3 // 4
 
 
 @tiers(12)
@@ -80,8 +80,8 @@ def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
             continue  # unfolded, each stall is a silence; the folder learns that regular ones are the candidate's pace
         saved += len(whole.ops) - len(folded.ops)
         before, after = verdicts(whole, tmp_path), verdicts(folded, tmp_path)
-        if after.get("lease-expiry") == VALID and is_barely_late(whole, folded, tmp_path):
-            before |= {"lease-expiry": VALID, "verdict": after["verdict"]}
+        if after.get("lease-expiry") == PASSED and is_barely_late(whole, folded, tmp_path):
+            before |= {"lease-expiry": PASSED, "verdict": after["verdict"]}
         differences += [(seed, name) for name in before | after if before.get(name) != after.get(name)]
     assert differences == []
     assert saved > 20 * len(seeds)
@@ -97,7 +97,7 @@ def is_barely_late(whole: RandomHistory, folded: RandomHistory, folder: Path) ->
     run = whole.ops[0]["value"]
     terms = run["lease"] | {"tolerance_s": run["lease"]["tolerance_s"] + 2 * gap_ns / SECOND}
     lenient = RandomHistory(({**whole.ops[0], "value": run | {"lease": terms}}, *whole.ops[1:]))
-    return verdicts(lenient, folder)["lease-expiry"] == VALID
+    return verdicts(lenient, folder)["lease-expiry"] == PASSED
 
 
 def damaged(seed: int) -> Iterable[bytes]:
@@ -112,7 +112,7 @@ def damaged(seed: int) -> Iterable[bytes]:
 
 
 @tiers(20)
-def test_a_damaged_history_is_judged_or_refused_in_one_line(seeds: range, tmp_path: Path) -> None:
+def test_a_damaged_history_is_checked_or_refused_in_one_line(seeds: range, tmp_path: Path) -> None:
     path, refusals = tmp_path / "history.jsonl", []
     for seed in seeds:
         path.write_bytes(b"".join(damaged(seed)))

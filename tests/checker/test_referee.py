@@ -9,8 +9,8 @@ from statistics import mean
 import pytest
 
 from tests.checker.comparison import GENERATORS, checked, compare_file, differences
-from tests.checker.referee.answers import BROKEN, Answer
-from tests.checker.referee.trial import JUDGES, LEASE_JUDGES, judge
+from tests.checker.referee.answers import VIOLATED, Answer
+from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
 
 HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
@@ -37,7 +37,7 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> Answers:
     for histories, seeds in SEEDS.items():
         for seed in range(seeds):
             GENERATORS[histories](seed).write(path := folder / f"{histories}-{seed}.jsonl")
-            found[path] = judge(path)
+            found[path] = referee_answers(path)
     return found
 
 
@@ -52,15 +52,15 @@ def test_they_agree_on_random_histories(histories: str, answers: Answers) -> Non
 
 
 def test_most_answers_are_exact(answers: Answers) -> None:
-    given = {name: [of[name] for of in answers.values() if name in of] for name in JUDGES | LEASE_JUDGES}
+    given = {name: [of[name] for of in answers.values() if name in of] for name in CHECKS | LEASE_CHECKS}
     del given["linearizable"]  # `random_lists` has its histories
     shares = {name: mean(len(answer) == 1 for answer in some) for name, some in given.items()}
     assert mean(shares.values()) > 0.75, shares
 
 
-def test_it_convicts_by_each_promise_but_one(answers: Answers) -> None:
-    given = [*answers.values(), *(judge(path) for path in STORED if path.stem.startswith("bad-"))]
-    assert [name for name in JUDGES | LEASE_JUDGES if all(of.get(name) != BROKEN for of in given)] == ["catch-up"]
+def test_it_reports_violations_of_each_guarantee_but_one(answers: Answers) -> None:
+    given = [*answers.values(), *(referee_answers(path) for path in STORED if path.stem.startswith("bad-"))]
+    assert [name for name in CHECKS | LEASE_CHECKS if all(of.get(name) != VIOLATED for of in given)] == ["catch-up"]
 
 
 @pytest.mark.parametrize("change", PLANTED)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from tests.checker.story import Story, cut, good
+from tests.checker.history_builder import HistoryBuilder, good, partition
 
 
-def figures(story: Story, folder: Path) -> dict[str, dict[str, Any]]:
-    return {result.name: result.stats for result in story.check(folder).results}
+def figures(builder: HistoryBuilder, folder: Path) -> dict[str, dict[str, Any]]:
+    return {result.name: result.stats for result in builder.check(folder).results}
 
 
-def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None:
+def test_the_figures_of_a_run_in_which_all_guarantees_held(tmp_path: Path) -> None:
     """Windows: all until 2 s, n1 and n2 until 4 s, all until 5.1 s, n2 and n3 until 7.12 s, all until the end.
 
     Nobody leads from the start at 0.1 s to 0.55 s.
@@ -25,11 +25,11 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "votes": {},
         "stored": {},
         "no-crash": {"crashes": 0},
-        "leader-history": {"leaders_judged": 2},
+        "leader-history": {"leaders_checked": 2},
         "durability": {
             "creates": 5,
             "acknowledged": 4,
-            "met_a_fault": 4,
+            "exposed_to_fault": 4,
             "reads": 3,
             "servers_read_at_the_end": ["n1", "n2", "n3"],
             "longest_without_write_s": 0.61,
@@ -39,7 +39,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "linearizable": {},
         "evidence": {"leaderships": 2},
         "convergence": {
-            "bound_s": 3.2,
+            "deadline_s": 3.2,
             "windows": 5,
             "proving": 5,
             "failovers": 1,
@@ -48,12 +48,12 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
             "longest_leaderless_s": 0.63,
             "leaderless_from_s": 2.02,
             "longest_boot_s": 0.45,
-            "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "excused": 0.0, "unobserved": 0.0},
+            "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "explained": 0.0, "unobserved": 0.0},
         },
-        "stepping-down": {"bound_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
-        "availability": {"bound_s": 5.2, "longest_gap_s": 2.01},
-        "catch-up": {"bound_s": 10.0, "longest_s": 0.0},
-        "gray-failures": {"bound_s": 3.2, "windows": 0, "proving": 0, "short": 0, "longest_without_leader_s": 0.0},
+        "stepping-down": {"deadline_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
+        "availability": {"deadline_s": 5.2, "longest_gap_s": 2.01},
+        "catch-up": {"deadline_s": 10.0, "longest_s": 0.0},
+        "gray-failures": {"deadline_s": 3.2, "windows": 0, "proving": 0, "short": 0, "longest_without_leader_s": 0.0},
     }
 
 
@@ -68,31 +68,31 @@ def test_what_happened_is_counted(tmp_path: Path) -> None:
     assert verdict.run == expected | {"history": str(tmp_path / "history.jsonl")}
 
 
-def test_a_window_without_a_leader_is_short_or_accused(tmp_path: Path) -> None:
+def test_a_window_without_a_leader_is_short_or_reported(tmp_path: Path) -> None:
     """All wait from 0.15 s to 1 s, and n2 and n3 from 1.02 s on: n1 never finishes its boot."""
-    story = Story(3)
-    story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=5.1)
-    story.fault("f2", "kill", [{"down": ["n1"]}], begin=5.2, end=6.0)
-    story.end(at=7.0)
-    assert figures(story, tmp_path)["convergence"] == {
-        "bound_s": 3.2,
+    builder = HistoryBuilder(3)
+    builder.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=5.1)
+    builder.fault("f2", "kill", [{"down": ["n1"]}], begin=5.2, end=6.0)
+    builder.end(at=7.0)
+    assert figures(builder, tmp_path)["convergence"] == {
+        "deadline_s": 3.2,
         "windows": 2,
         "proving": 1,
         "failovers": 0,
         "short": 1,
         "longest_without_leader_s": 5.98,
-        "account_s": {"led": 0.0, "waiting": 6.83, "faulted": 0.05, "excused": 0.02, "unobserved": 0.0},
+        "account_s": {"led": 0.0, "waiting": 6.83, "faulted": 0.05, "explained": 0.02, "unobserved": 0.0},
     }
 
 
 def test_each_time_that_a_leader_loses_its_quorum_counts(tmp_path: Path) -> None:
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=1.0, end=1.5)
-    story.fault("f2", "partition", cut("n3", "n1 n2"), begin=2.0, end=2.3)
-    story.end(at=3.0)
-    assert figures(story, tmp_path)["stepping-down"] == {
-        "bound_s": 1.7,
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=1.0, end=1.5)
+    builder.fault("f2", "partition", partition("n3", "n1 n2"), begin=2.0, end=2.3)
+    builder.end(at=3.0)
+    assert figures(builder, tmp_path)["stepping-down"] == {
+        "deadline_s": 1.7,
         "leaders_without_quorum": 2,
         "longest_s": 0.48,
     }
@@ -100,17 +100,17 @@ def test_each_time_that_a_leader_loses_its_quorum_counts(tmp_path: Path) -> None
 
 def test_each_time_that_the_ensemble_is_partly_connected_counts(tmp_path: Path) -> None:
     """n1 and n3 are cut from each other; n2 reaches both.  n3 has its quorum until n2 looks for a leader."""
-    story = Story(3, known_limits=[])
-    story.elect("n3", epoch=1, at=0.5)
-    story.fault("f1", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=1.0, end=1.5)
-    story.state("n1", at=2.0)
-    story.fault("f2", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=2.2, end=4.0)
-    story.state("n2", at=2.5)
-    story.follow("n2", "n3", 1, at=3.0)
-    story.state("n2", at=3.8)
-    story.end(at=5.0)
-    assert figures(story, tmp_path)["gray-failures"] == {
-        "bound_s": 3.2,
+    builder = HistoryBuilder(3, known_limits=[])
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=1.0, end=1.5)
+    builder.state("n1", at=2.0)
+    builder.fault("f2", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=2.2, end=4.0)
+    builder.state("n2", at=2.5)
+    builder.follow("n2", "n3", 1, at=3.0)
+    builder.state("n2", at=3.8)
+    builder.end(at=5.0)
+    assert figures(builder, tmp_path)["gray-failures"] == {
+        "deadline_s": 3.2,
         "windows": 2,
         "proving": 2,
         "short": 0,

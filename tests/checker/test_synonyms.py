@@ -20,7 +20,7 @@ from onethrone.harness.plan.options import EnsemblePlan
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.support.simulations import short_run
 from tests.support.toml_systems import load_system, refused
 
@@ -31,12 +31,12 @@ def json_of(*argv: str) -> Any:
     return json.loads(CliRunner().invoke(command_line, [*argv, "--json", "--quiet"], catch_exceptions=False).stdout)
 
 
-def test_options_promises_and_bugs_on_the_command_line(tmp_path: Path) -> None:
+def test_options_guarantees_and_bugs_on_the_command_line(tmp_path: Path) -> None:
     _, schedule = short_run(tmp_path)
     run = onethrone.simulate(seed=1, schedule=schedule, bug="forgets-term", results=tmp_path)
     quickly = ("--runs", "2", "--jobs", "1", "--out", str(tmp_path / "small"))
-    shrunk = json_of("shrink", str(run.folder), "--promise", "terms", "--bug", "forgets-term", *quickly)
-    assert shrunk["promise"] == "epochs"
+    shrunk = json_of("shrink", str(run.folder), "--guarantee", "terms", "--bug", "forgets-term", *quickly)
+    assert shrunk["guarantee"] == "epochs"
 
 
 def test_a_bug_in_a_plan_or_a_campaign() -> None:
@@ -55,26 +55,26 @@ def test_the_event_that_a_fault_waits_for() -> None:
     assert any(op.process == "nemesis" and "trigger" in op.value for op in ops)
 
 
-def test_a_promise_in_a_history(tmp_path: Path) -> None:
-    story = good()
-    story.entries[0][2].value["unjudged"] = ["terms"]
+def test_a_guarantee_in_a_history(tmp_path: Path) -> None:
+    builder = good()
+    builder.entries[0][2].value["unjudged"] = ["terms"]
     assert [
-        result.judged for result in check(story.write(tmp_path / "history.jsonl")).results if result.name == "epochs"
+        result.checked for result in check(builder.write(tmp_path / "history.jsonl")).results if result.name == "epochs"
     ] == [False]
 
 
-def test_a_custom_promise_called_terms_does_not_disclaim_ours(tmp_path: Path) -> None:
-    story = good()
-    story.entries[0][2].value.update(unjudged=["terms"], promises={"terms": "mine.py:terms"})
+def test_a_custom_guarantee_called_terms_does_not_disable_ours(tmp_path: Path) -> None:
+    builder = good()
+    builder.entries[0][2].value.update(unjudged=["terms"], promises={"terms": "mine.py:terms"})
     with pytest.raises(HistoryError, match="unjudged: 'terms' is not a promise"):
-        check(story.write(tmp_path / "history.jsonl"))
+        check(builder.write(tmp_path / "history.jsonl"))
 
 
 def test_the_python_api() -> None:
     assert testing.held(onethrone.check(HISTORIES / "good-run.jsonl"), "terms")
     (violation,) = onethrone.check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").violations
     assert violation.numbers["term"] == 2
-    assert systems.PromiseClaim("terms", "reported").promise == "epochs"
+    assert systems.GuaranteeSpec("terms", "reported").guarantee == "epochs"
     report: Any = systems.StateReport
     assert report(systems.HostTime(), "LEADING", term=4) == report(systems.HostTime(), "LEADING", epoch=4)
     with pytest.raises(TypeError, match="term"):
@@ -94,7 +94,7 @@ SYSTEM = r"""start = "thingd"
 [patterns]
 leads = 'leads (?P<{word}>\d+)'
 {word} = {{ when = "view", {word} = "view" }}
-[claims]
+[guarantees]
 unique-leader = "always"
 """
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from onethrone.checker.results import Violation
-from tests.checker.story import Story
+from tests.checker.history_builder import HistoryBuilder
 
 
-def violations(story: Story, promise: str, folder: Path) -> list[Violation]:
-    return [v for v in story.check(folder).violations if v.promise == promise]
+def violations(builder: HistoryBuilder, guarantee: str, folder: Path) -> list[Violation]:
+    return [v for v in builder.check(folder).violations if v.guarantee == guarantee]

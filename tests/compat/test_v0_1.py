@@ -101,7 +101,7 @@ def test_every_history_gets_the_verdict_that_0_1_gave_it_by_the_same_ops(results
             # 0.1 called a promise valid that was never put to the test.
             valid = verdicts[1]["valid"] if verdicts[1]["tested"] or name == "convergence" else True
             assert verdicts[0]["valid"] == valid, f"{run}: {name}"
-            assert verdicts[0]["judged"] == verdicts[1]["judged"], f"{run}: {name}"
+            assert verdicts[0]["judged"] == verdicts[1]["checked"], f"{run}: {name}"
         valids.add(then["valid"])
     assert valids == {True, False}
     bare = onethrone("check", packed(results) / "history.jsonl.gz", "--json", code=0)
@@ -121,7 +121,7 @@ def test_a_report_is_written_again_from_what_0_1_kept(find: Any, results: Path, 
     assert all(f'id="op-{op}"' in text for _, ops in violations(then) for op in ops)
 
 
-def test_a_schedule_with_every_kind_target_and_shape_runs(results: Path, tmp_path: Path) -> None:
+def test_a_schedule_with_every_fault_type_target_and_shape_runs(results: Path, tmp_path: Path) -> None:
     words = ("simulate", "--schedule", V0_1 / "every-kind.json", "--seed", "5", "--results", tmp_path, "--json")
     again = read(Path(json.loads(onethrone(*words, code=0))["run"]) / "results.json")
     assert again["counts"]["faults"] == read(one(results, "every-kind/2*/results.json"))["counts"]["faults"]

@@ -29,7 +29,7 @@ from onethrone.checker.history import read
 from onethrone.errors import HarnessError, UsageError
 from onethrone.harness.hosts.provision.lab import LabProvisioner
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from tests.faults.toy_server import WORKERS
 from tests.support import images
 from tests.support.injectors import DEADLINE_S, wait_for
@@ -47,7 +47,7 @@ class Row:
     """One fault, and how it shows.
 
     Attributes:
-        kind: The fault type.
+        type: The fault type.
         probe: The observer's command that sees it.
         symptom: What that command reports.  Empty if the fault is over before anybody can look.
         params: The fault's parameters.
@@ -56,7 +56,7 @@ class Row:
         restarts: Whether the server is started again, and so needs time to boot after the fault.
     """
 
-    kind: str
+    type: str
     probe: str = ""
     symptom: str = ""
     params: dict[str, Any] = field(default_factory=dict)
@@ -65,21 +65,21 @@ class Row:
     restarts: bool = False
 
 
-def down(kind: str, **params: Any) -> Row:
-    return Row(kind, "processes", "missing", params, restarts=True)
+def down(fault_type: str, **params: Any) -> Row:
+    return Row(fault_type, "processes", "missing", params, restarts=True)
 
 
-def on_link(kind: str, symptom: str = "packets lost", **params: Any) -> Row:
+def on_link(fault_type: str, symptom: str = "packets lost", **params: Any) -> Row:
     patience_s = 0.15 if symptom == "packets lost" else 2
-    return Row(kind, "packets", symptom, params, MAIN, patience_s)
+    return Row(fault_type, "packets", symptom, params, MAIN, patience_s)
 
 
-def on_clients(kind: str, **params: Any) -> Row:
-    return Row(kind, "requests", "no answer", params, MAIN)
+def on_clients(fault_type: str, **params: Any) -> Row:
+    return Row(fault_type, "requests", "no answer", params, MAIN)
 
 
-def inside(kind: str, symptom: str, **params: Any) -> Row:
-    return Row(kind, "requests", symptom, params, patience_s=DEADLINE_S)
+def inside(fault_type: str, symptom: str, **params: Any) -> Row:
+    return Row(fault_type, "requests", symptom, params, patience_s=DEADLINE_S)
 
 
 ROWS = {
@@ -99,7 +99,7 @@ ROWS = {
     ],
     "network": [
         on_link("partition"),
-        on_link("cut-port", port=7000),
+        on_link("partition-port", port=7000),
         on_link("flap", cut_ms=60_000, whole_ms=10),
         on_link("loss", percent=100),
         on_link("rate", bytes_per_s=1000),
@@ -110,7 +110,7 @@ ROWS = {
         on_link("duplicate", "packets doubled", percent=100),
         on_link("reorder", "packets reordered", percent=50, delay_ms=50),
         Row("refuse", "packets", "connection refused", shown_by=MAIN),
-        on_clients("cut-clients"),
+        on_clients("isolate-clients"),
         on_clients("delay-clients", delay_ms=1000),
         on_clients("reorder-clients", percent=0.01, delay_ms=1000),
         on_clients("corrupt-clients", percent=100),
@@ -145,9 +145,9 @@ ROWS = {
 def is_refused(row: Row, deployment: str) -> bool:
     """Whether the fault must be refused without any effect.  The suite `vms` tests `host-clock`."""
     if deployment == "attached":
-        kills_one_program = row.kind == "kill" and "process" in row.params
-        return bool(KINDS[row.kind].not_attached) or row.kind in ("host-clock", "step-down") or kills_one_program
-    return row.kind == "host-clock"
+        kills_one_program = row.type == "kill" and "process" in row.params
+        return bool(FAULT_TYPES[row.type].not_attached) or row.type in ("host-clock", "step-down") or kills_one_program
+    return row.type == "host-clock"
 
 
 # ---- the cluster -----------------------------------------------------------------------------------------------------
@@ -161,7 +161,7 @@ SYSTEM: dict[str, Any] = {
     "step_down": "toy ask 127.0.0.1 step-down",
     "settings": {"version": "1"},
     "patterns": {"leads": "^leads", "follows": "^follows (?P<leader>n1)"},
-    "claims": {"convergence": "120s"},
+    "guarantees": {"convergence": "120s"},
 }
 CLIENTS_AND_MEMBERS = {
     "clients": {"command": "toy drive"},
@@ -190,7 +190,7 @@ def toy_program(deployment: str, folder: Path, versions: str) -> dict[str, str]:
 @contextlib.contextmanager
 def toy_cluster(deployment: str, rows: list[Row], folder: Path) -> Iterator[tuple[onethrone.Cluster, Observer]]:
     """A running cluster that is prepared for the faults of these rows."""
-    kinds = {row.kind for row in rows}
+    fault_types = {row.type for row in rows}
     provisioner = LabProvisioner()
     with contextlib.ExitStack() as stack:
         lab = provisioner.up(provisioner.parse("lab:3"), folder / "lab")
@@ -200,7 +200,7 @@ def toy_cluster(deployment: str, rows: list[Row], folder: Path) -> Iterator[tupl
         assert lab.power_command is not None
         assert lab.ssh_config is not None
         plan: dict[str, Any] = {"hosts": {"names": list(WORKERS)}}
-        if "freeze" in kinds:  # a run would use the command for `power-cut` too, which a lab's cannot do
+        if "freeze" in fault_types:  # a run would use the command for `power-cut` too, which a lab's cannot do
             plan["hosts"]["power_command"] = shlex.join(lab.power_command.command)
         system, options = dict(SYSTEM), dict[str, Any]()
         if deployment == "attached":
@@ -211,11 +211,15 @@ def toy_cluster(deployment: str, rows: list[Row], folder: Path) -> Iterator[tupl
             for host in remotes:
                 observer.wait_for_boot(host)
         else:
-            system["programs"] = {"toy": toy_program(deployment, folder, "12" if "upgrade" in kinds else "1")}
-            if kinds & {"load", "add-member"}:
+            system["programs"] = {"toy": toy_program(deployment, folder, "12" if "upgrade" in fault_types else "1")}
+            if fault_types & {"load", "add-member"}:
                 system |= CLIENTS_AND_MEMBERS
                 options |= {"spares": 0, "rate": 2}
-            options["kinds"] = [kind for kind in kinds if any(own.is_prepared for own in KINDS[kind].backends)] or None
+            options["faults"] = [
+                fault_type
+                for fault_type in fault_types
+                if any(own.is_prepared for own in FAULT_TYPES[fault_type].backends)
+            ] or None
         (folder / "toy.toml").write_text(tomli_w.dumps(system))
         (folder / "plan.toml").write_text(tomli_w.dumps(plan))
         cluster = onethrone.Cluster(
@@ -278,9 +282,9 @@ class Observer:
 
 
 def inject(row: Row, host: str, cluster: onethrone.Cluster) -> onethrone.Fault:
-    if row.kind.startswith("rolling"):  # it hits every host in turn
-        return cluster.fault(row.kind, for_s=3, **row.params)
-    return cluster.fault(row.kind, host, **row.params)
+    if row.type.startswith("rolling"):  # it hits every host in turn
+        return cluster.fault(row.type, for_s=3, **row.params)
+    return cluster.fault(row.type, host, **row.params)
 
 
 def inject_and_undo(row: Row, host: str, cluster: onethrone.Cluster, observer: Observer) -> None:
@@ -293,11 +297,11 @@ def inject_and_undo(row: Row, host: str, cluster: onethrone.Cluster, observer: O
             lambda: observer.look(row.probe, host, row.patience_s).get(row.symptom) == names,
             f"{names} show the symptom {row.symptom!r}",
         )
-    elif row.kind == "step-down":
+    elif row.type == "step-down":
         assert observer.step_down_requests(host) == 1
     fault.heal()
 
-    if row.kind.startswith("rolling"):
+    if row.type.startswith("rolling"):
         for each in WORKERS:
             observer.wait_for_boot(each)
     elif row.restarts:
@@ -321,7 +325,7 @@ def try_row(row: Row, deployment: str, cluster: onethrone.Cluster, observer: Obs
     for host in ("n2", "n3"):
         if row.shown_by == "toy-worker" and not WORKERS[host]:
             continue
-        print(f"{row.kind} {row.params} on {host}")  # pytest shows the last of these lines if the test fails
+        print(f"{row.type} {row.params} on {host}")  # pytest shows the last of these lines if the test fails
         if is_refused(row, deployment):
             with pytest.raises((UsageError, HarnessError)):
                 inject(row, host, cluster)
@@ -331,7 +335,7 @@ def try_row(row: Row, deployment: str, cluster: onethrone.Cluster, observer: Obs
 
 
 def test_every_fault_type_has_a_row() -> None:
-    assert {row.kind for rows in ROWS.values() for row in rows} == set(KINDS)
+    assert {row.type for rows in ROWS.values() for row in rows} == set(FAULT_TYPES)
 
 
 def case(deployment: str, groups: str, *marks: pytest.MarkDecorator) -> Any:
@@ -361,7 +365,7 @@ def test_every_row_is_tried_in_every_deployment() -> None:
 
 
 @pytest.mark.lab
-@pytest.mark.filterwarnings("ignore::onethrone.errors.UnknownVerdictWarning")  # the toy never fails over
+@pytest.mark.filterwarnings("ignore::onethrone.errors.InconclusiveWarning")  # the toy never fails over
 @pytest.mark.parametrize(("deployment", "rows"), CASES)
 def test_each_fault_shows_until_it_is_undone(deployment: str, rows: list[Row], tmp_path: Path) -> None:
     with toy_cluster(deployment, rows, tmp_path) as (cluster, observer):
@@ -374,7 +378,7 @@ def test_each_fault_shows_until_it_is_undone(deployment: str, rows: list[Row], t
     ops = [op for op in read(cluster.folder) if op.process == "nemesis"]
     last_ops = {op.value["fault"]: op for op in ops}.values()
     ended = {op.f for op in last_ops if (op.value["step"], op.type) == ("stop", "ok")}
-    assert ended == {row.kind for row in rows if not is_refused(row, deployment)}
+    assert ended == {row.type for row in rows if not is_refused(row, deployment)}
     assert [op for op in ops if op.type == "info"] == []
     assert cluster.result.violations == []
 

@@ -38,12 +38,12 @@ def schedule_of(name: str) -> Schedule:
     return written_schedule.load(HERE / f"{name}.json", host_names(load(HERE / f"{name}.toml")), seed=1)
 
 
-def control(schedule: Schedule, kind: str) -> Schedule:
+def control(schedule: Schedule, fault_type: str) -> Schedule:
     """The schedule without the faults of this kind, and just as long."""
-    if kind == "new-address":  # the server still restarts, at its old address
-        kills = [replace(f, kind="kill", params={}) if f.kind == kind else f for f in schedule.faults]
+    if fault_type == "new-address":  # the server still restarts, at its old address
+        kills = [replace(f, type="kill", params={}) if f.type == fault_type else f for f in schedule.faults]
         return replace(schedule, faults=tuple(kills))
-    return schedule.only(fault for fault in schedule.faults if fault.kind != kind)
+    return schedule.only(fault for fault in schedule.faults if fault.type != fault_type)
 
 
 def shows(name: str, results: Path, *options: str) -> bool:
@@ -51,7 +51,7 @@ def shows(name: str, results: Path, *options: str) -> bool:
     arguments = ["--plan", f"{name}.toml", "--schedule", f"{name}.json", "--name", name, "--results", str(results)]
     command = [sys.executable, "-m", "onethrone", "run", "--quiet", *arguments, *options]
     code = subprocess.run(command, cwd=HERE, timeout=DEADLINE_S, check=False).returncode
-    if code not in exit_codes.JUDGED:
+    if code not in exit_codes.VERDICTS:
         raise RowError(f"a run ended with exit code {code}")
     folder = results / name / "latest"
     run = Run(folder, check(folder))

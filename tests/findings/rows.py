@@ -51,63 +51,63 @@ def p4394(run: Run) -> bool:
 
 def backoff(run: Run) -> bool:
     """No leader came within the bound, and connections were silent when the partition was over."""
-    return "convergence" in run.verdict.broken and any("had backed off" in note for note in run.verdict.notes)
+    return "convergence" in run.verdict.violated and any("had backed off" in note for note in run.verdict.notes)
 
 
 def unsynced_epoch(run: Run) -> bool:
     """A server's disk lacked an epoch that it had accepted."""
-    return "stored" in run.verdict.broken
+    return "stored" in run.verdict.violated
 
 
 def stale_zxid(run: Run) -> bool:
     """Acknowledged values were lost."""
-    return "durability" in run.verdict.broken
+    return "durability" in run.verdict.violated
 
 
 def nats_votes(run: Run) -> bool:
     """Some server's disk held a vote, and then none in the same term."""
-    return "votes" in run.verdict.broken
+    return "votes" in run.verdict.violated
 
 
 def nats_two_leaders(run: Run) -> bool:
     """Some server died without the vote that it had given, and one term had two leaders."""
-    return {"stored", "unique-leader"} <= set(run.verdict.broken)
+    return {"stored", "unique-leader"} <= set(run.verdict.violated)
 
 
 def forgets_term(run: Run) -> bool:
     """A server went back to an old term after a restart, and acknowledged values were lost."""
-    return {"epochs", "durability"} <= set(run.verdict.broken)
+    return {"epochs", "durability"} <= set(run.verdict.violated)
 
 
 def counts_itself(run: Run) -> bool:
     """Two of three members were healthy, and elected no leader."""
-    return "convergence" in run.verdict.broken
+    return "convergence" in run.verdict.violated
 
 
 def two_removals(run: Run) -> bool:
     """Both sides of the cut acknowledged values, and those of one side were lost."""
-    return "durability" in run.verdict.broken
+    return "durability" in run.verdict.violated
 
 
 def stuck_handover(run: Run) -> bool:
     """No write succeeded within the bound, and a leader could not take office because of an earlier handover."""
     line = "failed to (wait for barrier|establish leadership).*leadership transfer in progress"
-    return "availability" in run.verdict.broken and run.logged(line) > 0
+    return "availability" in run.verdict.violated and run.logged(line) > 0
 
 
 def duplicate_routes(run: Run) -> bool:
     """No leader came within the bound, while the servers kept closing each other's routes."""
-    return "convergence" in run.verdict.broken and run.logged("closed: Duplicate Route") > 40
+    return "convergence" in run.verdict.violated and run.logged("closed: Duplicate Route") > 40
 
 
 def overlap(run: Run) -> bool:
     """Two candidates acted at once, and no pause or clock explains it."""
-    return "mutual-exclusion" in run.verdict.broken
+    return "mutual-exclusion" in run.verdict.violated
 
 
-def no_takeover(run: Run) -> bool:
+def failover_timeout(run: Run) -> bool:
     """Nobody acted in time, although a candidate could reach the store."""
-    return "takeover" in run.verdict.broken
+    return "failover" in run.verdict.violated
 
 
 def same_token(run: Run) -> bool:
@@ -132,7 +132,7 @@ def lone_voter(run: Run) -> bool:
 
 def cannot_bind(run: Run) -> bool:
     """ZooKeeper's winner could not open its port, and nobody led although the names were back."""
-    return bool(run.logged("Couldn't bind to .*<unresolved>")) and "convergence" in run.verdict.broken
+    return bool(run.logged("Couldn't bind to .*<unresolved>")) and "convergence" in run.verdict.violated
 
 
 def lease_lost(run: Run) -> bool:
@@ -163,7 +163,7 @@ def leaders_keep_falling(run: Run) -> bool:
 
 def votes_to_old_addresses(run: Run) -> bool:
     """No leader came within the bound, and requests for votes went to addresses that nobody has."""
-    return "convergence" in run.verdict.broken and run.logged("failed to make requestVote RPC.*no route to host") > 0
+    return "convergence" in run.verdict.violated and run.logged("failed to make requestVote RPC.*no route to host") > 0
 
 
 def never_objectively_down(run: Run) -> bool:
@@ -199,15 +199,15 @@ FINDINGS: dict[str, Finding] = {
     "nats-votes": Finding(nats_votes),
     "nats-two-leaders": Finding(nats_two_leaders),
     "nats-duplicate-routes": Finding(duplicate_routes, without="delay"),
-    "kubernetes-cut": Finding(overlap),
+    "kubernetes-partition": Finding(overlap),
     "kubernetes-refused": Finding(overlap),
     "kazoo-busy": Finding(overlap),
     "etcdctl-waiter": Finding(same_token),
     "kubernetes-asyncio": Finding(overlap),
     "tooz-expired": Finding(overlap),
     "etcd3-waiter": Finding(overlap),
-    "semaphore-cut": Finding(overlap),
-    "aiozk-watch": Finding(no_takeover),
+    "semaphore-partition": Finding(overlap),
+    "aiozk-watch": Finding(failover_timeout),
     "etcd-hung-sync": Finding(revoked_lease, without="disk-slow"),
     "etcd-slow-disk": Finding(late_heartbeats, without="disk-slow", cure="--set election_ms=5000"),
     "etcd-lone-voter": Finding(lone_voter, without="add-member", cure="--schedule etcd-lone-learner.json"),

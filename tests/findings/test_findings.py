@@ -27,9 +27,9 @@ def test_a_finding_has_a_plan_a_schedule_and_a_row(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name, finding in FINDINGS.items() if finding.without])
 def test_a_control_lacks_the_fault_and_is_just_as_long(name: str) -> None:
-    schedule, kind = schedule_of(name), FINDINGS[name].without
-    without = control(schedule, kind)
-    assert kind in {fault.kind for fault in schedule.faults} - {fault.kind for fault in without.faults}
+    schedule, fault_type = schedule_of(name), FINDINGS[name].without
+    without = control(schedule, fault_type)
+    assert fault_type in {fault.type for fault in schedule.faults} - {fault.type for fault in without.faults}
     assert without.duration_s == schedule.duration_s
 
 

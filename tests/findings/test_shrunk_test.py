@@ -36,7 +36,7 @@ def run_pytest(test: Path, *options: str) -> subprocess.CompletedProcess[str]:
 
 def test_it_fails_on_the_bad_release(tmp_path: Path) -> None:
     """Every restart takes the servers of that release back to term 0, whatever the timing."""
-    schedule = complete([{"kind": "kill", "targets": "all", "for_s": 1.0}], servers=3, seed=7)
+    schedule = complete([{"type": "kill", "targets": "all", "for_s": 1.0}], servers=3, seed=7)
     test = pytest_file.write(load(PLAN), schedule, measured("epochs", 3, 3), "", tmp_path)
     done = run_pytest(test)
     assert (done.returncode, "epochs is broken" in done.stdout) == (1, True), done.stdout + done.stderr
@@ -48,7 +48,7 @@ def test_it_comes_from_a_real_search_and_tells_the_releases_apart(tmp_path: Path
     """`make suite NAME=shrunk`.  By design, the bad release slips through in up to 5 % of the attempts."""
     for file in (PLAN, SCHEDULE):
         shutil.copy(file, tmp_path / ("plan.toml" if file == PLAN else "schedule.json"))
-    options = ("--promise", "durability", "--failures", 2, "--tries", 3, "--budget", "6m", "--json")
+    options = ("--guarantee", "durability", "--failures", 2, "--tries", 3, "--budget", "6m", "--json")
     shrunk = python(tmp_path, "onethrone", "shrink", "schedule.json", "--out", "small", *options)
     assert shrunk.returncode == 0, shrunk.stderr
     written = tmp_path / json.loads(shrunk.stdout)["test"]

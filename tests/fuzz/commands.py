@@ -7,7 +7,8 @@ Each case is drawn from the seed and its number: a command, its files and option
 (`tests.fuzz.mutations`).  `--first N --count 1` repeats case N.  The rules that every case is held to:
 
 1.  The exit code is 0, 1 or 2 if the input is still valid, and 254 if it is not; never 255.
-2.  An error is a plain sentence: no traceback, no name of an exception, no control character, no line over a page's width.
+2.  An error is a plain sentence: no traceback, no name of an exception, no control character, no line over a page's
+   width.
 3.  A case takes at most `CPU_S` of processor time, and the process at most `MEMORY_BYTES`.
 
 Nothing is run for long: what would make hosts, runs or campaigns ends where its checks end (`STARTED`).  Options that
@@ -131,7 +132,7 @@ def run_case(name: str, box: Box) -> CaseResult:
         raised.append(error)
         return explained(error)
 
-    argv = TARGETS[name].draw(box)
+    argv = TARGETS[name].generate(box)
     Path("/proc/self/clear_refs").write_text("5")
     start = time.process_time()
     code: int | None = None

@@ -57,11 +57,11 @@ def _bisection(folder: Path, run: Path) -> None:
         started="today",
         source="run",
         system="pysyncobj",
-        promise="unique-leader",
+        guarantee="unique-leader",
         hosts="lab:3",
         runs_per_release=1,
         releases=[
-            Release(name, [ReleaseRun("broken" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
+            Release(name, [ReleaseRun("violated" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
             for name in RELEASES
         ],
     )

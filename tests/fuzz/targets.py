@@ -25,7 +25,7 @@ from tests.support.paths import TESTS
 
 class Target(NamedTuple):
     weight: int
-    draw: Callable[[Box], list[str]]
+    generate: Callable[[Box], list[str]]
     run: Callable[[list[str], Box], int]
 
 
@@ -172,7 +172,7 @@ def _simulate(box: Box) -> list[str]:
 
 def _shrink(box: Box) -> list[str]:
     choices: dict[str, list[str] | None] = {
-        "--promise": ["unique-leader", "epochs"], "--bug": ["none", "half-quorum"], "--budget": ["1s", "10m"],
+        "--guarantee": ["unique-leader", "epochs"], "--bug": ["none", "half-quorum"], "--budget": ["1s", "10m"],
         "--runs": ["3"], "--jobs": ["1"], "--json": None, "--quiet": None,
     }  # fmt: skip
     return ["shrink", schedule(box), *box.options(choices, 3)]
@@ -209,12 +209,12 @@ weights = { n1 = 2, n3 = 0 }
 limit_s = 60.0
 start_s = "30s"
 [nemesis]
-kinds = ["kill", "pause", "partition"]
+faults = ["kill", "pause", "partition"]
 heal_after_s = 30
 [workload]
 workers = 3
 rate_per_s = 10.0
-[bounds]
+[deadlines]
 convergence_s = 9.0
 """
 
@@ -237,7 +237,7 @@ def toml_changed(rng: Random, text: bytes) -> bytes:
 
 
 _RUN: dict[str, list[str] | None] = {
-    "--hosts": ["lab:3", "lab:5", "n1,n2,n3"], "--time-limit": ["60s", "31s"], "--seed": ["7"], "--kinds": ["kill,pause", "partition"],
+    "--hosts": ["lab:3", "lab:5", "n1,n2,n3"], "--time-limit": ["60s", "31s"], "--seed": ["7"], "--faults": ["kill,pause", "partition"],
     "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--heal-after": ["30s"],
     "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None, "--dry-run": None, "--max-down": ["1"],
     "--never": ["n1"], "--set": ["tick_ms=100", "flags=-Xmx1g -Da='b c'", "config=snapCount=9\na : \\u0041"],

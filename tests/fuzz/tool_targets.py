@@ -76,10 +76,10 @@ def _bisect(box: Box) -> list[str]:
     if box.rng.randrange(2):
         folder = _saved(box, "bisect", "bisect.json", "bisect.json", "plan.toml", "schedule.json")
         return ["bisect", "--resume", folder, *box.rng.choice(([], ["--runs=2"])), *box.options(choices, 1)]
-    choices |= {"--versions": ["0.3.11..0.3.13"], "--install": ["true {version}"], "--promise": ["votes"]}
-    arguments = [str(box.corpus.saved / "bisect"), "--promise=epochs"]
+    choices |= {"--versions": ["0.3.11..0.3.13"], "--install": ["true {version}"], "--guarantee": ["votes"]}
+    arguments = [str(box.corpus.saved / "bisect"), "--guarantee=epochs"]
     if box.rng.randrange(2):
-        arguments = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--promise=epochs"]
+        arguments = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--guarantee=epochs"]
     return ["bisect", *arguments, "--versions=0.3.11,0.3.13", *box.options(choices | _ON_HOSTS, 2)]
 
 
@@ -177,7 +177,7 @@ read = "true"
 read_all = "true"
 not_written = [3]
 port = 7099
-[claims]
+[guarantees]
 durability = "always"
 convergence = "10s"
 stepping-down = 5
@@ -199,7 +199,7 @@ log_format = "redis-sentinel"
 settings = { down_after_ms = 1000, flags = "" }
 files."sentinel.conf" = "sentinel monitor main {first} 6379 2"
 events.elected = "+elected-leader"
-claims = { unique-leader = "always", votes = "always" }
+guarantees = { unique-leader = "always", votes = "always" }
 
 [patterns]
 no_leader = '\+monitor master main '
@@ -250,7 +250,7 @@ def _system(box: Box) -> list[str]:
     if rng.randrange(4) == 0:
         return [*rng.choice((["run", "--dry-run"], ["failover"])), "--hosts=lab:3", "--system", path]
     if rng.randrange(8) == 0:
-        return ["system", "check", path, "--hosts=lab:3", *box.options({"--kinds": ["kill", "pause"]})]
+        return ["system", "check", path, "--hosts=lab:3", *box.options({"--faults": ["kill", "pause"]})]
     return ["system", "check", path, "--log", box.write("log", log), *box.options(GROUPS["system"]["check"], 1)]
 
 

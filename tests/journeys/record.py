@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from onethrone import Cluster
-from onethrone.errors import PromiseViolated, WaitTimeout
+from onethrone.errors import GuaranteeViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support import images
 from tests.support.campaigns import until
@@ -144,7 +144,7 @@ def scenario() -> None:
 
 
 def many_groups() -> None:
-    _run("--system nats@2.12.3 --set streams=2 --kinds step-down,stop --seed 1", 1)
+    _run("--system nats@2.12.3 --set streams=2 --faults step-down,stop --seed 1", 1)
 
 
 def changed_members() -> None:
@@ -155,7 +155,7 @@ def changed_members() -> None:
 
 def toml_system() -> None:
     shutil.copy(USURPER, ".")
-    _run("--system usurper.toml --kinds kill --seed 1 --time-limit 20", 1)
+    _run("--system usurper.toml --faults kill --seed 1 --time-limit 20", 1)
 
 
 def compose_file() -> None:
@@ -163,7 +163,7 @@ def compose_file() -> None:
     text = (HERE.parents[1] / "examples/compose/etcd/compose.yaml").read_text()
     text = text.replace("  ports:", "  tmpfs: [/data]\n  ports:").replace("    volumes:", "    x-volumes:")
     Path("etcd.yaml").write_text(re.sub(r"\$\{ETCD_IMAGE.*", str(etcd_archive(Path.cwd())), text))
-    _run("--system etcd.yaml --kinds kill --seed 1 --time-limit 20", 1)
+    _run("--system etcd.yaml --faults kill --seed 1 --time-limit 20", 1)
 
 
 def etcd_archive(folder: Path) -> Path:
@@ -172,7 +172,7 @@ def etcd_archive(folder: Path) -> Path:
 
 def lease() -> None:
     shutil.copy(HERE.parents[1] / "examples/leases/etcdctl.toml", ".")
-    _onethrone("run --system etcdctl.toml --set lease_s=3 --kinds partition,stop --seed 1 --time-limit 30", 1)
+    _onethrone("run --system etcdctl.toml --set lease_s=3 --faults partition,stop --seed 1 --time-limit 30", 1)
 
 
 def primary() -> None:
@@ -189,7 +189,7 @@ def live_cluster() -> None:
     """A test's faults, with a note and an operation of its own."""
     Path("plan.toml").write_text(FEW_WRITES + FAST_SERVER)
     cluster = Cluster(plan="plan.toml", hosts="lab:3", bug="never-steps-down", seed=1)
-    with contextlib.suppress(PromiseViolated), cluster:
+    with contextlib.suppress(GuaranteeViolated), cluster:
         with cluster.kill(cluster.followers()[0]), cluster.operation("put", "k"):
             cluster.note("a follower is down")
         cluster.wait_for_convergence()
@@ -202,7 +202,7 @@ def live_cluster() -> None:
 def attached() -> None:
     shutil.copy(USURPER, ".")
     with usurpers(Path.cwd()):
-        _onethrone("run --plan plan.toml --kinds kill --seed 1 --time-limit 20", 1, ATTACHED)
+        _onethrone("run --plan plan.toml --faults kill --seed 1 --time-limit 20", 1, ATTACHED)
 
 
 def campaign() -> None:

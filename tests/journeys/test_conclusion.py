@@ -32,14 +32,14 @@ def test_a_verdict_is_short_and_leads_on(kind: str) -> None:
     result, *lines = output.split("\n\n")[-1].splitlines()
     rows = dict(re.split(r"\s{2,}", line.strip(), maxsplit=1) for line in lines)
     assert result.startswith(WORDS[verdict.valid])
-    assert verdict.subject in result
+    assert verdict.cluster_under_test in result
     assert len(" ".join([result, *lines]).split()) <= 70
     assert len(output.splitlines()) <= 18
     assert {True: "Outage", False: "Damage", "unknown": "Reason"}[verdict.valid] in rows
     assert rows["Next"].startswith("onethrone ")
-    assert not [name for name in verdict.untestable.promises if f"promise {name}" in output]
+    assert not [name for name in verdict.untestable.guarantees if f"promise {name}" in output]
     assert not [name for name in verdict.untestable.faults if name in rows.get("Not tested", "")]
-    assert all(name in result for name in verdict.broken) or len(verdict.broken) > 3
+    assert all(name in result for name in verdict.violated) or len(verdict.violated) > 3
     assert "\x1b" not in output
 
 
@@ -50,7 +50,7 @@ def test_a_dry_run_is_short_unless_it_is_verbose(command: str) -> None:
     assert brief <= 8 < whole
 
 
-def test_what_a_primary_lost_is_shown_although_it_is_valid() -> None:
+def test_what_a_primary_lost_is_shown_although_it_passes() -> None:
     runs = [KINDS[kind]() for kind in ("primary", "primary with Sentinels")]
     harmed = [run for run in runs if (cost := check(run).failover_cost) and cost.lost]
     assert harmed

@@ -41,7 +41,7 @@ def rows_of(page: Path) -> Iterator[dict[str, str]]:
 
 ROWS = list(rows_of(Path(__file__).with_name("table.md")))
 ERRORS = {row["reason"]: row["the error says"] for row in ROWS if "reason" in row}
-CODES = {row["kind"]: ("valid", "invalid", "unknown").index(row["verdict"]) for row in ROWS if "verdict" in row}
+CODES = {row["kind"]: ("passed", "failed", "inconclusive").index(row["verdict"]) for row in ROWS if "verdict" in row}
 CELLS = {
     (row["kind"], column): cell
     for row in ROWS
@@ -115,11 +115,11 @@ def simulates_it(result: CommandResult, run: Run) -> None:
     assert (result.code == 1) == (run.code == 1)
 
 
-def breaks_the_same_promise(result: CommandResult, run: Run) -> None:
+def violates_the_same_guarantee(result: CommandResult, run: Run) -> None:
     """For a shrink in the simulator, or on hosts."""
     small = result.expect(0).folder
-    assert result.json["promise"] in check(run.folder).broken
-    assert result.json["promise"] in check(small / "failing" if (small / "failing").exists() else small).broken
+    assert result.json["guarantee"] in check(run.folder).violated
+    assert result.json["guarantee"] in check(small / "failing" if (small / "failing").exists() else small).violated
     assert result.json["faults"] <= result.json["faults_before"]
 
 
@@ -141,7 +141,7 @@ def runs_it_again(result: CommandResult, run: Run) -> None:
     again = result.expect(0, 2, *([1] if run.code == 1 else [])).folder
     if run.kind.startswith("imported"):
         assert len(result.json["comparison"]["incident"]) == 2 + (run.code == 1)
-        assert [fault["kind"] for fault in faults_of(again)] == [fault["kind"] for fault in faults_of(run.folder)]
+        assert [fault["type"] for fault in faults_of(again)] == [fault["type"] for fault in faults_of(run.folder)]
     else:
         assert schedules.load(again / "schedule.json").faults == schedules.load(run.folder / "schedule.json").faults
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
@@ -179,7 +179,7 @@ COLUMNS = {
     "system": Column("system check PATTERNS --log RUN --json", explains_its_logs),
     "replay": Column("replay RUN", finds_no_difference),
     "simulate": Column(f"simulate --schedule RUN {' '.join(QUICKLY)}", simulates_it),
-    "shrink": Column(f"shrink RUN --runs 3 {' '.join(QUICKLY)}", breaks_the_same_promise),
+    "shrink": Column(f"shrink RUN --runs 3 {' '.join(QUICKLY)}", violates_the_same_guarantee),
     "dry-run": Column("run --schedule RUN --dry-run", shows_its_faults),
     "run": Column("run --schedule RUN --json", runs_it_again),
     "bisect": Column("bisect RUN --versions RELEASES --runs 1 --json", tries_both_releases),

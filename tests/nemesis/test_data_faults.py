@@ -6,46 +6,46 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis import lease_storm, storm
+from onethrone.nemesis import generator, lease_generator
+from onethrone.nemesis.fault_types.data import copy_times
 from onethrone.nemesis.faults import BACKENDS, Fault, FaultError, check, describe_changes
-from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
 DATA = ("wipe", "restore", "truncate", "bitflip")
 CAPABILITIES = set(BACKENDS)
 
 
 def of_data(schedule: Schedule) -> list[Fault]:
-    return [fault for fault in schedule.faults if fault.kind in DATA]
+    return [fault for fault in schedule.faults if fault.type in DATA]
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_storm_changes_the_data_of_one_server_while_nothing_else_happens(seed: int) -> None:
-    schedule = draw(seed, 3, 90, kinds=(*DATA, "kill", "partition"))
+def test_a_generated_schedule_changes_the_data_of_one_server_while_nothing_else_happens(seed: int) -> None:
+    schedule = generate(seed, 3, 90, fault_types=(*DATA, "kill", "partition"))
     first, *later = of_data(schedule)
-    assert {fault.kind for fault in of_data(schedule)} == set(DATA)
+    assert {fault.type for fault in of_data(schedule)} == set(DATA)
     assert {fault.targets for fault in later} == {f"@{first.id}"}
     for fault in of_data(schedule):
         assert [other for other in schedule.faults if other.at_s <= fault.at_s < schedule.end_s(other)] == [fault]
     assert parse(schedule.to_json()) == schedule
-    assert of_data(draw(seed, 3)) == []
+    assert of_data(generate(seed, 3)) == []
 
 
-def test_a_later_storm_of_a_live_cluster_hits_the_server_of_the_first() -> None:
+def test_later_random_faults_of_a_live_cluster_hit_the_server_of_the_first() -> None:
     faults = [Fault("", "kill", 0, 1, "leader"), Fault("", "wipe", 2, 1, "leader")]
-    assert [fault.targets for fault in storm.numbered(faults, "s2f", "s1f7")] == ["leader", "@s1f7"]
+    assert [fault.targets for fault in generator.numbered(faults, "s2f", "s1f7")] == ["leader", "@s1f7"]
 
 
 def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None:
-    first, *later = of_data(lease_storm.draw(1, lease_storm.Roles(3, 2, DATA, ()), 4.0, 150.0))
+    first, *later = of_data(lease_generator.generate(1, lease_generator.Roles(3, 2, DATA, ()), 4.0, 150.0))
     assert (first.targets, {fault.targets for fault in later}) == ("store-leader", {f"@{first.id}"})
     with pytest.raises(ScheduleError, match="only for a store of 3 or more"):
-        lease_storm.draw(1, lease_storm.Roles(1, 2, DATA, ()), 4.0, 150.0)
+        lease_generator.generate(1, lease_generator.Roles(1, 2, DATA, ()), 4.0, 150.0)
 
 
 @pytest.mark.parametrize(
-    ("kind", "params"),
+    ("fault_type", "params"),
     [
         ("truncate", {"file": "../zoo.cfg"}),
         ("truncate", {"file": "/etc/passwd"}),
@@ -55,9 +55,9 @@ def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None
         ("restore", {"copy_at_s": 5}),
     ],
 )
-def test_wrong_parameters_are_named(kind: str, params: dict[str, Any]) -> None:
+def test_wrong_parameters_are_named(fault_type: str, params: dict[str, Any]) -> None:
     with pytest.raises(FaultError) as error:
-        check(Fault("f1", kind, 5.0, 1.0, "leader", params=params))
+        check(Fault("f1", fault_type, 5.0, 1.0, "leader", params=params))
     assert error.value.field == f"params.{next(iter(params))}"
 
 

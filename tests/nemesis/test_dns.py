@@ -1,4 +1,4 @@
-"""The kind `dns` as data (nemesis/kinds/dns.py)."""
+"""The kind `dns` as data (nemesis/fault_types/dns.py)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import KINDS, Fault, mistakes, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, mistakes, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import ClusterView
 
@@ -40,9 +40,9 @@ def test_the_history_and_the_report_say_whose_address_a_stale_answer_gave() -> N
     fault = dns(answer="stale", names="n1", address="swap")
     stale = resolve(fault, VIEW, 1).requests(ADDRESSES)["n2"]["addresses"]
     evidence = {"n2": {"names": {"etcd1": "n1"}, "addresses": stale, "owners": {"n1": "n2"}}}
-    fields = KINDS["dns"].verified_fields(fault.params, evidence)
+    fields = FAULT_TYPES["dns"].verified_fields(fault.params, evidence)
     assert (fields["lookups"]["addresses"], fields["lookups"]["owners"]) == ({"etcd1": "10.42.0.2"}, {"etcd1": "n2"})
-    assert KINDS["dns"].describe(True, ["n3"], fields) == "lookups of etcd1 on n3 lead to n2"
+    assert FAULT_TYPES["dns"].describe(True, ["n3"], fields) == "lookups of etcd1 on n3 lead to n2"
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,10 @@ import pytest
 
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.harness.simulator.fault_models import fault_models
+from onethrone.nemesis.fault_types.interface import EFFECTS, by_sender
 from onethrone.nemesis.faults import (
     BACKENDS,
-    KINDS,
+    FAULT_TYPES,
     Fault,
     FaultError,
     ResolvedFault,
@@ -19,7 +20,6 @@ from onethrone.nemesis.faults import (
     conflicts,
     resolve,
 )
-from onethrone.nemesis.kinds.interface import EFFECTS, by_sender
 from onethrone.nemesis.targets import ClusterView
 from tests.support import reference
 
@@ -27,8 +27,8 @@ VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n
 ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3"]}
 
 
-def fault(kind: str, targets: str = "leader", shape: str = "", **params: Any) -> ResolvedFault:
-    built = Fault(id="f1", kind=kind, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
+def fault(fault_type: str, targets: str = "leader", shape: str = "", **params: Any) -> ResolvedFault:
+    built = Fault(id="f1", type=fault_type, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
     check(built)
     return resolve(built, VIEW, seed=7)
 
@@ -45,9 +45,9 @@ def test_a_one_way_partition_acts_only_where_packets_are_dropped() -> None:
     assert fault("partition", shape="mute").hosts == ("n1", "n3")
 
 
-@pytest.mark.parametrize("kind", ["kill", "stop", "host-kill"])
-def test_a_server_that_does_not_run_is_down(kind: str) -> None:
-    assert fault(kind).effects == [{"down": ["n2"]}]
+@pytest.mark.parametrize("fault_type", ["kill", "stop", "host-kill"])
+def test_a_server_that_does_not_run_is_down(fault_type: str) -> None:
+    assert fault(fault_type).effects == [{"down": ["n2"]}]
 
 
 def test_a_paused_server_is_paused() -> None:
@@ -88,7 +88,7 @@ def test_what_a_kernel_does_to_packets_that_are_sent_is_asked_of_the_sender() ->
     }
 
 
-def test_the_host_that_dies_is_cut_off_before_its_server_is_killed() -> None:
+def test_the_host_that_dies_is_isolated_before_its_server_is_killed() -> None:
     assert fault("host-kill").requests(ADDRESSES) == {
         "n2": {"do": "kill", "how": "kill", "isolate": True, "fault": "f1"}
     }
@@ -103,31 +103,31 @@ def test_undo_goes_to_the_hosts_that_acted() -> None:
 @pytest.mark.parametrize(
     ("wrong", "field", "says"),
     [
-        ({"kind": "meteor"}, "kind", "onethrone list faults"),
-        ({"kind": "kill"}, "targets", "previous-leader"),
-        ({"kind": "kill", "targets": "boss"}, "targets", "previous-leader"),
-        ({"kind": "partition"}, "shape", "majorities-ring"),
-        ({"kind": "partition", "shape": "isolate"}, "targets", "needs targets"),
-        ({"kind": "kill", "targets": "leader", "shape": "halves"}, "shape", "takes no shape"),
-        ({"kind": "loss", "shape": "halves"}, "params", "needs percent"),
-        ({"kind": "loss", "shape": "halves", "params": {"percent": 120}}, "params.percent", "from 0.01 to 100"),
-        ({"kind": "loss", "shape": "halves", "params": {"percent": True}}, "params.percent", "not a number"),
-        ({"kind": "loss", "shape": "halves", "params": {"percent": float("nan")}}, "params.percent", "not a number"),
-        ({"kind": "loss", "shape": "halves", "params": {"percent": 1, "x": 2}}, "params", "no parameter 'x'"),
-        ({"kind": "clock", "targets": "all", "params": {"change": "melt"}}, "params.change", "jump, skew"),
-        ({"kind": "clock", "targets": "all", "params": {"change": "skew"}}, "params", "needs rate"),
-        ({"kind": "clock", "targets": "all", "params": {"change": "freeze", "rate": 2}}, "params", "has no rate"),
-        ({"kind": "partition", "shape": "halves", "params": {"port": 28.5}}, "params.port", "not a whole number"),
-        ({"kind": "cut-port", "shape": "halves"}, "params", "needs port"),
-        ({"kind": "kill", "targets": "all", "params": {"port": 2888}}, "params", "no parameter 'port'"),
-        ({"kind": "upgrade", "targets": "all", "params": {"version": "1; reboot"}}, "params.version", "a release"),
-        ({"kind": "upgrade", "targets": "all", "params": {"version": "1.toml"}}, "params.version", "a release"),
-        ({"kind": "upgrade", "targets": "all", "params": {"version": 2.1}}, "params.version", "in quotes"),
-        ({"kind": "upgrade", "targets": "all", "params": {"version": "2.1"}}, "for_s", "has to end"),
-        ({"kind": "kill", "targets": "all", "at_s": -1}, "at_s", "not a time"),
-        ({"kind": "kill", "targets": "all", "at_s": float("nan")}, "at_s", "not a time"),
-        ({"kind": "kill", "targets": "all", "for_s": 0}, "for_s", "not a length"),
-        ({"kind": "kill", "targets": "all", "id": "f 1; reboot"}, "id", "letters, digits and _"),
+        ({"type": "meteor"}, "type", "onethrone list faults"),
+        ({"type": "kill"}, "targets", "previous-leader"),
+        ({"type": "kill", "targets": "boss"}, "targets", "previous-leader"),
+        ({"type": "partition"}, "shape", "majorities-ring"),
+        ({"type": "partition", "shape": "isolate"}, "targets", "needs targets"),
+        ({"type": "kill", "targets": "leader", "shape": "halves"}, "shape", "takes no shape"),
+        ({"type": "loss", "shape": "halves"}, "params", "needs percent"),
+        ({"type": "loss", "shape": "halves", "params": {"percent": 120}}, "params.percent", "from 0.01 to 100"),
+        ({"type": "loss", "shape": "halves", "params": {"percent": True}}, "params.percent", "not a number"),
+        ({"type": "loss", "shape": "halves", "params": {"percent": float("nan")}}, "params.percent", "not a number"),
+        ({"type": "loss", "shape": "halves", "params": {"percent": 1, "x": 2}}, "params", "no parameter 'x'"),
+        ({"type": "clock", "targets": "all", "params": {"change": "melt"}}, "params.change", "jump, skew"),
+        ({"type": "clock", "targets": "all", "params": {"change": "skew"}}, "params", "needs rate"),
+        ({"type": "clock", "targets": "all", "params": {"change": "freeze", "rate": 2}}, "params", "has no rate"),
+        ({"type": "partition", "shape": "halves", "params": {"port": 28.5}}, "params.port", "not a whole number"),
+        ({"type": "partition-port", "shape": "halves"}, "params", "needs port"),
+        ({"type": "kill", "targets": "all", "params": {"port": 2888}}, "params", "no parameter 'port'"),
+        ({"type": "upgrade", "targets": "all", "params": {"version": "1; reboot"}}, "params.version", "a release"),
+        ({"type": "upgrade", "targets": "all", "params": {"version": "1.toml"}}, "params.version", "a release"),
+        ({"type": "upgrade", "targets": "all", "params": {"version": 2.1}}, "params.version", "in quotes"),
+        ({"type": "upgrade", "targets": "all", "params": {"version": "2.1"}}, "for_s", "has to end"),
+        ({"type": "kill", "targets": "all", "at_s": -1}, "at_s", "not a time"),
+        ({"type": "kill", "targets": "all", "at_s": float("nan")}, "at_s", "not a time"),
+        ({"type": "kill", "targets": "all", "for_s": 0}, "for_s", "not a length"),
+        ({"type": "kill", "targets": "all", "id": "f 1; reboot"}, "id", "letters, digits and _"),
     ],
 )
 def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, Any], field: str, says: str) -> None:
@@ -137,22 +137,22 @@ def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, 
     assert says in str(raised.value)
 
 
-def test_a_kind_that_is_gone_is_refused_by_name() -> None:
+def test_a_fault_type_that_is_gone_is_refused_by_name() -> None:
     with pytest.raises(FaultError, match=r"disk-lying.*removed") as raised:
         check(Fault("f1", "disk-lying", 1.0, 1.0, "leader"))
-    assert raised.value.field == "kind"
+    assert raised.value.field == "type"
 
 
-def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
+def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
     spoiling = {"power-cut", "host-clock", "disk-full", "disk-slow", "disk-failing"}
-    assert conflicts(["kill", "power-cut", "clock"]) == conflicts(KINDS.keys() - spoiling) == []
+    assert conflicts(["kill", "power-cut", "clock"]) == conflicts(FAULT_TYPES.keys() - spoiling) == []
     assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"])] == [
         "power-cut and disk-full cannot be in one run",
         "host-clock and clock cannot be in one run",
     ]
 
 
-def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
+def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
     assert {name for name, backend in BACKENDS.items() if not backend.test} == {
         "nft",
         "numgen",
@@ -176,12 +176,12 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "data-dir",
         "data-copy",
     }
-    assert all(kind.doc.endswith(".") for kind in KINDS.values())
+    assert all(fault_type.doc.endswith(".") for fault_type in FAULT_TYPES.values())
 
 
-def test_every_kind_has_its_action_its_fault_model_and_an_effect_that_the_checkers_know() -> None:
+def test_every_fault_type_has_its_action_its_fault_model_and_an_effect_that_the_checkers_know() -> None:
     check_actions()
-    assert {kind.simulation for kind in KINDS.values()} <= {"", *fault_models()}
+    assert {fault_type.simulation for fault_type in FAULT_TYPES.values()} <= {"", *fault_models()}
     assert set(EFFECTS) == {*ON_HOSTS, *ON_LINKS} - {"name"}
 
 
@@ -192,7 +192,7 @@ def test_the_page_on_faults_says_what_each_capability_takes() -> None:
 
 
 def test_the_clients_of_a_store_are_its_candidates() -> None:
-    fault, hosts = Fault("f1", "cut-clients", 0, 1, "n1"), ("n1", "n2", "n3")
+    fault, hosts = Fault("f1", "isolate-clients", 0, 1, "n1"), ("n1", "n2", "n3")
     assert resolve(fault, ClusterView(hosts), seed=1).effects == []
     assert resolve(fault, ClusterView(hosts, candidates=hosts[1:]), seed=1).effects == [{"drops": {"n1": ["n2", "n3"]}}]
 

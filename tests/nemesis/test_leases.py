@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis import lease_storm
-from onethrone.nemesis.faults import KINDS, Draw, Fault, default_kinds, resolve
-from onethrone.nemesis.lease_storm import Roles, default_s, draw
+from onethrone.nemesis import lease_generator
+from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, Fault, default_fault_types, resolve
+from onethrone.nemesis.lease_generator import Roles, default_s, generate
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
 from onethrone.nemesis.targets import CANDIDATE, STORE, ClusterView, pick, rng_of, role_of
@@ -18,12 +18,12 @@ VIEW = ClusterView(
     STORES + CANDIDATES,
     leader="s2",
     candidates=CANDIDATES,
-    acting=("c3", "c1"),
-    acted=("c3", "c1"),
+    working=("c3", "c1"),
+    worked=("c3", "c1"),
     waiting=("c4", "c2"),
 )
 """c1 has lost the lease to c3, and acts all the same."""
-USUAL = tuple(default_kinds(Draw.STORES))
+USUAL = tuple(default_fault_types(DefaultUse.STORES))
 LEASE_S = 4.0
 
 
@@ -31,14 +31,14 @@ def hit(target: str, view: ClusterView = VIEW, seed: int = 1) -> tuple[str, ...]
     return pick(target, view, rng_of(seed, "f1")).hosts
 
 
-def drawn(seed: int, stores: int = 1, kinds: tuple[str, ...] = USUAL, duration_s: float = 0.0) -> Schedule:
-    return draw(seed, Roles(stores, 3, kinds, kinds), LEASE_S, duration_s or default_s(LEASE_S, stores))
+def generated(seed: int, stores: int = 1, fault_types: tuple[str, ...] = USUAL, duration_s: float = 0.0) -> Schedule:
+    return generate(seed, Roles(stores, 3, fault_types, fault_types), LEASE_S, duration_s or default_s(LEASE_S, stores))
 
 
 @pytest.mark.parametrize(
     ("targets", "hosts"),
     [
-        (["acting", "leader", "elected"], ("c3",)),
+        (["working", "leader", "elected"], ("c3",)),
         (["waiting", "follower"], ("c4",)),
         (["followers"], ("c1", "c2", "c4")),
         (["previous-leader"], ("c1",)),
@@ -61,8 +61,8 @@ def test_only_the_store_has_a_quorum() -> None:
 
 
 def test_a_target_falls_back_within_its_role_and_says_so() -> None:
-    idle = replace(VIEW, acting=(), waiting=(), down=frozenset({"c3"}), leader=None)
-    assert pick("acting", idle, rng_of(1, "f")) == (("c1",), "acting (nobody acts: the one that acted last)")
+    idle = replace(VIEW, working=(), waiting=(), down=frozenset({"c3"}), leader=None)
+    assert pick("working", idle, rng_of(1, "f")) == (("c1",), "working (nobody acts: the one that acted last)")
     for seed in range(10):
         assert hit("waiting", replace(VIEW, waiting=()), seed)[0] in ("c1", "c2", "c4")
         assert hit("store-leader", idle, seed)[0] in STORES
@@ -70,12 +70,12 @@ def test_a_target_falls_back_within_its_role_and_says_so() -> None:
 
 def test_a_protected_holder_is_not_replaced_by_another_candidate() -> None:
     view = replace(VIEW, protected=frozenset({"c3", "c4"}))
-    assert (hit("acting", view), hit("leader", view), hit("waiting", view)) == ((), (), ("c2",))
+    assert (hit("working", view), hit("leader", view), hit("waiting", view)) == ((), (), ("c2",))
 
 
 def test_shapes_of_few_links_hit_those_to_the_store() -> None:
     def grudge(shape: str, seed: int = 1) -> dict[str, list[str]]:
-        return resolve(Fault("f1", "partition", 0, 1, "acting", shape), VIEW, seed).grudge
+        return resolve(Fault("f1", "partition", 0, 1, "working", shape), VIEW, seed).grudge
 
     assert grudge("from-store") == {"c3": list(STORES)} | {store: ["c3"] for store in STORES}
     assert len(grudge("isolate")["c3"]) == 6
@@ -85,10 +85,10 @@ def test_shapes_of_few_links_hit_those_to_the_store() -> None:
 
 def test_max_down_counts_each_role_by_itself() -> None:
     limits = Limits(max_down=1)
-    cut = [{"drops": {"s1": ["c1"], "c1": ["s1"]}}]
-    assert not limits.refuse(["s1", "c1"], cut, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
-    assert limits.refuse(["c1"], cut, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be broken")
-    faults = [Fault(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["acting", "store-leader", "waiting"])]
+    partition = [{"drops": {"s1": ["c1"], "c1": ["s1"]}}]
+    assert not limits.refuse(["s1", "c1"], partition, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
+    assert limits.refuse(["c1"], partition, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be broken")
+    faults = [Fault(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["working", "store-leader", "waiting"])]
     _, refused = within(
         Schedule(
             seed=1, servers=7, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=tuple(faults)
@@ -101,7 +101,7 @@ def test_max_down_counts_each_role_by_itself() -> None:
 
 
 def test_a_target_needs_the_role_that_it_names() -> None:
-    targets = ["acting", "store", "majority", "leader"]
+    targets = ["working", "store", "majority", "leader"]
     schedule = Schedule(
         seed=1,
         servers=4,
@@ -113,7 +113,7 @@ def test_a_target_needs_the_role_that_it_names() -> None:
     )
     assert schedule.missing_roles(1, 3) == []
     assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(4, 0)] == [
-        ("f0", "acting"),
+        ("f0", "working"),
         ("f1", "store"),
     ]
     assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(0, 4)] == [
@@ -124,7 +124,7 @@ def test_a_target_needs_the_role_that_it_names() -> None:
 
 def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
     capabilities = {"s1": {"vdso": "no library"}, "c1": {"vdso": ""}, "c2": {"vdso": ""}}
-    for target, refused in (("acting", False), ("random", True), ("store", True)):
+    for target, refused in (("working", False), ("random", True), ("store", True)):
         schedule = Schedule(
             seed=1,
             servers=3,
@@ -141,7 +141,7 @@ def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
 
 def test_times_in_leases_are_scaled_once() -> None:
     head = '"schema": 2, "seed": 1, "servers": 2, "duration_s": 9, "calm_s": 1, "majority_at_s": 4, "everyone_at_s": 6'
-    fault = '{"id": "f1", "kind": "kill", "at_s": 1, "for_s": 3, "targets": "acting"}'
+    fault = '{"id": "f1", "type": "kill", "at_s": 1, "for_s": 3, "targets": "working"}'
     scaled = parse(f'{{{head}, "lease_time_s": 1, "faults": [{fault}]}}').for_lease(2.3)
     assert (scaled.faults[0].at_s, scaled.faults[0].for_s, scaled.duration_s) == (2.3, 6.9, 20.7)
     assert parse(scaled.to_json()).for_lease(2.3) == scaled
@@ -165,77 +165,83 @@ def as_it_runs(schedule: Schedule) -> list[Fault]:
 def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int) -> None:
     firsts = set()
     for seed in range(20):
-        faults = as_it_runs(drawn(seed, stores))
-        names = [(fault.kind, fault.targets, (fault.for_s or 0) >= 1.5 * LEASE_S) for fault in faults]
-        assert {(kind, "acting", True) for kind in ("partition", "refuse", "pause")} <= set(names)
-        assert ("refuse", "acting", False) in names
+        faults = as_it_runs(generated(seed, stores))
+        names = [(fault.type, fault.targets, (fault.for_s or 0) >= 1.5 * LEASE_S) for fault in faults]
+        assert {(fault_type, "working", True) for fault_type in ("partition", "refuse", "pause")} <= set(names)
+        assert ("refuse", "working", False) in names
         waiters = [("kill", "followers", False), ("partition", "followers", True)]
         at = names.index(waiters[0])
-        assert names[at : at + 4] == [*waiters, ("stop", "acting", False), ("kill", "acting", False)]
-        for kind in ("kill", "pause"):
-            assert ((kind, "store", True) in names) == (stores > 0)
-            assert stores < 3 or (kind, "store-leader", True) in names
+        assert names[at : at + 4] == [*waiters, ("stop", "working", False), ("kill", "working", False)]
+        for fault_type in ("kill", "pause"):
+            assert ((fault_type, "store", True) in names) == (stores > 0)
+            assert stores < 3 or (fault_type, "store-leader", True) in names
         firsts.add(names[0])
     assert len(firsts) >= 5
 
 
 @pytest.mark.parametrize("stores", [0, 1, 3])
-def test_a_long_run_has_every_kind_and_pairs_and_is_a_valid_file(stores: int) -> None:
+def test_a_long_run_has_every_fault_type_and_pairs_and_is_a_valid_file(stores: int) -> None:
     roles = Roles(stores, 3, USUAL, USUAL)
-    schedule = draw(1, roles, LEASE_S, 1500.0, events=["leads"])
+    schedule = generate(1, roles, LEASE_S, 1500.0, events=["leads"])
     assert parse(schedule.to_json()) == schedule
     assert parse(schedule.for_lease(0.7).to_json()).lease_time_s == 0.7
     assert schedule.missing_roles(stores, 3) == []
-    assert {fault.kind for fault in schedule.faults} == set(USUAL)
+    assert {fault.type for fault in schedule.faults} == set(USUAL)
     assert any(fault.when for fault in schedule.faults)
     assert any(not (fault.after or fault.when) for fault in schedule.faults), "one starts on top of another"
 
 
-@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.templates and not kind.alone])
-def test_each_kind_makes_a_schedule_by_itself(kind: str) -> None:
-    schedule = drawn(1, kinds=(kind,), duration_s=300.0)
+@pytest.mark.parametrize(
+    "fault_type", [name for name, fault_type in FAULT_TYPES.items() if fault_type.templates and not fault_type.alone]
+)
+def test_each_fault_type_makes_a_schedule_by_itself(fault_type: str) -> None:
+    schedule = generated(1, fault_types=(fault_type,), duration_s=300.0)
     assert parse(schedule.to_json()) == schedule
-    assert {fault.kind for fault in schedule.faults} == {kind}
+    assert {fault.type for fault in schedule.faults} == {fault_type}
     assert any((fault.for_s or 0) > LEASE_S for fault in schedule.faults)
 
 
-def test_a_kind_hits_only_the_role_that_supports_it() -> None:
-    faults = draw(1, Roles(3, 3, ("disk-slow",), ("clock",)), LEASE_S, 900.0).faults
-    assert {(fault.kind, role_of(fault.targets)) for fault in faults} == {("disk-slow", STORE), ("clock", CANDIDATE)}
+def test_a_fault_type_hits_only_the_role_that_supports_it() -> None:
+    faults = generate(1, Roles(3, 3, ("disk-slow",), ("clock",)), LEASE_S, 900.0).faults
+    assert {(fault.type, role_of(fault.targets)) for fault in faults} == {("disk-slow", STORE), ("clock", CANDIDATE)}
     with pytest.raises(ScheduleError, match="none of these kinds"):
-        draw(1, Roles(0, 3, ("disk-slow",), ()), LEASE_S, 900.0)
+        generate(1, Roles(0, 3, ("disk-slow",), ()), LEASE_S, 900.0)
 
 
 @pytest.mark.parametrize("limits", [Limits(max_down=1), Limits(never=("s1",))])
 def test_the_basic_scenes_of_candidates_keep_to_the_limits(limits: Limits) -> None:
-    schedule = draw(1, Roles(1, 3, USUAL, USUAL), LEASE_S, 75.0, limits=limits)
+    schedule = generate(1, Roles(1, 3, USUAL, USUAL), LEASE_S, 75.0, limits=limits)
     _, refused = within(schedule, limits, ("s1", "c1", "c2", "c3"), ("c1", "c2", "c3"))
     assert {fault.targets for fault in schedule.faults if fault.id in refused} <= {"store"}
 
 
-def test_the_shortest_run_still_cuts_off_the_holder() -> None:
-    last = drawn(1, duration_s=32.0).faults[-1]
-    assert (last.kind, last.targets, last.for_s) == ("partition", "acting", None)
+def test_the_shortest_run_still_isolates_the_holder() -> None:
+    last = generated(1, duration_s=32.0).faults[-1]
+    assert (last.type, last.targets, last.for_s) == ("partition", "working", None)
     with pytest.raises(TooShort, match="use 32 s or more"):
-        drawn(1, duration_s=31.0)
+        generated(1, duration_s=31.0)
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_basic_faults_that_slow_takeovers_leave_no_time_for_are_named(seed: int) -> None:
+def test_basic_faults_that_slow_failovers_leave_no_time_for_are_named(seed: int) -> None:
     def untried(wait_s: float) -> list[str]:
-        cursor = ScheduleCursor(drawn(seed))
+        cursor = ScheduleCursor(generated(seed))
         while cursor.next is not None:
             cursor.advance(wait_s if cursor.next.step == WAIT else 0.0)
-        return lease_storm.untried(cursor.recorded(), stores=1)
+        return lease_generator.untried(cursor.recorded(), stores=1)
 
     assert untried(wait_s=0.5) == []
     assert "graceful stop of the holder" in untried(wait_s=60.0)
     assert "partition of the holder" not in untried(wait_s=60.0)  # the last fault always runs
 
 
-def test_basic_faults_that_were_never_drawn_are_named_too() -> None:
-    no_pause = drawn(1, stores=3, kinds=("partition", "refuse", "kill", "stop", "slow-store"))
-    assert lease_storm.untried(no_pause, 3) == [f"pause of the {who}" for who in ("holder", "store", "store's leader")]
-    assert {"kill of the store", "slow store for the holder"} <= {*lease_storm.untried(drawn(1, duration_s=32.0), 1)}
-    brief = replace(drawn(1), faults=(Fault("f1", "kill", 3, LEASE_S / 2, "store"),))
-    assert "kill of the store" in lease_storm.untried(brief, 1)
+def test_basic_faults_that_were_never_generated_are_named_too() -> None:
+    no_pause = generated(1, stores=3, fault_types=("partition", "refuse", "kill", "stop", "slow-store"))
+    assert lease_generator.untried(no_pause, 3) == [
+        f"pause of the {who}" for who in ("holder", "store", "store's leader")
+    ]
+    assert {"kill of the store", "slow store for the holder"} <= {
+        *lease_generator.untried(generated(1, duration_s=32.0), 1)
+    }
+    brief = replace(generated(1), faults=(Fault("f1", "kill", 3, LEASE_S / 2, "store"),))
+    assert "kill of the store" in lease_generator.untried(brief, 1)

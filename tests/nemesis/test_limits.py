@@ -7,14 +7,14 @@ import itertools
 import msgspec
 import pytest
 
-from onethrone.nemesis.faults import KINDS, Fault, When, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, When, resolve
 from onethrone.nemesis.grudges import AIMED
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
 from onethrone.nemesis.timeline import START, STOP, TimelineEntry
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 
@@ -31,9 +31,9 @@ def schedule(*faults: Fault, servers: int = 5) -> Schedule:
     )
 
 
-def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
+def hit(limits: Limits, generated: Schedule, leaders: list[str]) -> list[set[str]]:
     """The hosts that get requests while the schedule runs, at each step; who leads changes all the time."""
-    scheduler, in_force, seen = NemesisScheduler(drawn, limits), dict[str, set[str]](), []
+    scheduler, in_force, seen = NemesisScheduler(generated, limits), dict[str, set[str]](), []
     leader = itertools.cycle(leaders)
     for due in scheduler.timeline():
         commands = scheduler.on_due(due, ClusterView(FIVE, leader=next(leader), broken=frozenset(scheduler.broken)))
@@ -52,9 +52,11 @@ def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_drawn_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_down(seed: int) -> None:
+def test_a_generated_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_down(seed: int) -> None:
     limits = Limits(max_down=1, never=("n3",))
-    accepted, _ = within(draw(seed, 5, kinds=["kill", "pause", "partition", "delay", "cold-start"]), limits, FIVE)
+    accepted, _ = within(
+        generate(seed, 5, fault_types=["kill", "pause", "partition", "delay", "cold-start"]), limits, FIVE
+    )
     assert accepted.faults
     hit_hosts = hit(limits, accepted, ["n1", "n3", "n5"])
     assert hit_hosts
@@ -68,17 +70,17 @@ def test_a_fault_goes_too_if_it_hits_more_servers_without_the_one_that_it_refers
 
 
 @pytest.mark.parametrize("max_down", [1, 5])
-def test_only_scenarios_are_drawn_that_keep_to_the_limit_as_a_whole(max_down: int) -> None:
-    drawn = draw(1, 5, kinds=["kill", "partition"], max_down=max_down)
-    names = {fault.id: fault.scenario.partition(".")[0] for fault in drawn.faults}
-    assert {names[fault] for fault in within(drawn, Limits(max_down), FIVE)[1]} <= {"", "random-faults"}
+def test_only_scenarios_are_generated_that_keep_to_the_limit_as_a_whole(max_down: int) -> None:
+    generated = generate(1, 5, fault_types=["kill", "partition"], max_down=max_down)
+    names = {fault.id: fault.scenario.partition(".")[0] for fault in generated.faults}
+    assert {names[fault] for fault in within(generated, Limits(max_down), FIVE)[1]} <= {"", "random-faults"}
     assert "failover" in names.values()
     assert ("stale-voter" in names.values()) == (max_down == 5)
 
 
 def test_without_limits_nothing_is_left_out() -> None:
-    drawn = draw(7, 5)
-    assert within(drawn, NO_LIMITS, FIVE) == (drawn, {})
+    generated = generate(7, 5)
+    assert within(generated, NO_LIMITS, FIVE) == (generated, {})
 
 
 def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_protected() -> None:
@@ -206,14 +208,14 @@ def test_a_word_never_means_somebody_who_is_protected() -> None:
         assert pick(word, view, rng_of(1, word)).hosts == ()
 
 
-@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.shaped])
+@pytest.mark.parametrize("fault_type", [name for name, fault_type in FAULT_TYPES.items() if fault_type.shaped])
 @pytest.mark.parametrize("shape", sorted(AIMED))
 def test_a_host_that_may_never_be_hit_gets_no_order_and_one_that_gets_none_is_no_reason_to_refuse(
-    kind: str, shape: str
+    fault_type: str, shape: str
 ) -> None:
     """A slow link is made on the host that sends."""
-    of_kind = KINDS[kind]
-    params = {name: param.choices[0] if param.choices else param.low for name, param in of_kind.params.items()}
-    fault = Fault("f1", kind, 1.0, 1.0, targets="leader", shape=shape, params=params)
+    declaration = FAULT_TYPES[fault_type]
+    params = {name: param.choices[0] if param.choices else param.low for name, param in declaration.params.items()}
+    fault = Fault("f1", fault_type, 1.0, 1.0, targets="leader", shape=shape, params=params)
     resolved = resolve(fault, ClusterView(FIVE, leader="n2"), 7)
     assert set(resolved.acting) == set(resolved.requests({host: (f"10.42.0.{host[1:]}",) for host in FIVE}))

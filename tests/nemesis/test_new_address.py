@@ -29,7 +29,7 @@ def move(for_s: float | None = 5.0, **params: Any) -> Fault:
 
 
 def scheduler_of(fault: Fault) -> NemesisScheduler:
-    return NemesisScheduler(Schedule.storm_only([fault], servers=3, end_s=9.0))
+    return NemesisScheduler(Schedule.fault_phase_only([fault], servers=3, end_s=9.0))
 
 
 def steps(commands: Commands) -> list[tuple[str, str]]:
@@ -89,7 +89,7 @@ def test_no_host_moves_by_itself_at_a_trigger() -> None:
     assert arm.hosts == dict.fromkeys(VIEW.servers)
 
 
-def test_a_night_of_moves_needs_few_addresses_and_never_gives_one_to_two_hosts() -> None:
+def test_a_campaign_of_moves_needs_few_addresses_and_never_gives_one_to_two_hosts() -> None:
     book, rng = AddressBook(), random.Random(1)
     for _ in range(2000):
         before, hosts = book.current(HOMES), rng.sample(VIEW.servers, rng.randint(1, 3))

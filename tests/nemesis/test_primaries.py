@@ -5,29 +5,29 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, Fault, default_kinds, resolve
+from onethrone.nemesis import generator
+from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, default_fault_types, resolve
 from onethrone.nemesis.limits import Limits, within
-from onethrone.nemesis.name_rounds import NAME_KINDS
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import SUPPORTING, Context, Primary
 from onethrone.nemesis.targets import ClusterView, hosts_of, pick, rng_of
 from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 MEMBERS, STORE = ("db1", "db2"), ("s1", "s2", "s3")
-VIEW = ClusterView(MEMBERS, leader="db2", services=(*STORE, "proxy"), deciders=STORE)
-VOTING = replace(VIEW, deciders=())
+VIEW = ClusterView(MEMBERS, leader="db2", services=(*STORE, "proxy"), coordinators=STORE)
+VOTING = replace(VIEW, coordinators=())
 """The same services beside members that vote."""
-BESIDE = ClusterView(("db1", "db2", "db3"), leader="db2", deciders=("db1", "db2", "db3"))
+BESIDE = ClusterView(("db1", "db2", "db3"), leader="db2", coordinators=("db1", "db2", "db3"))
 """A Sentinel beside each member."""
 
 
-def cut_from(host: str, shape: str, targets: str, view: ClusterView = VIEW, seed: int = 1) -> set[str]:
+def partitioned_from(host: str, shape: str, targets: str, view: ClusterView = VIEW, seed: int = 1) -> set[str]:
     return set(resolve(Fault("f1", "partition", 0, 1, targets, shape), view, seed).grudge.get(host, ()))
 
 
 @pytest.mark.parametrize(
-    ("target", "members", "deciders"),
+    ("target", "members", "coordinators"),
     [
         *((word, set(), 3) for word in ("store", "sentinels")),
         *((word, set(), 1) for word in ("voter", "sentinel", "minority")),
@@ -39,20 +39,20 @@ def cut_from(host: str, shape: str, targets: str, view: ClusterView = VIEW, seed
         ("host:proxy", {"proxy"}, 0),
     ],
 )
-def test_targets_about_a_quorum_mean_the_deciders(target: str, members: set[str], deciders: int) -> None:
+def test_targets_about_a_quorum_mean_the_coordinators(target: str, members: set[str], coordinators: int) -> None:
     for seed in range(10):
         hosts = set(pick(target, VIEW, rng_of(seed, "f1")).hosts)
-        assert (hosts - set(STORE), len(hosts & set(STORE))) == (members, deciders)
+        assert (hosts - set(STORE), len(hosts & set(STORE))) == (members, coordinators)
 
 
-def test_a_primary_that_is_a_decider_counts_toward_their_majority() -> None:
+def test_a_primary_that_is_a_coordinator_counts_toward_their_majority() -> None:
     assert len(hosts := pick("majority-with-leader", BESIDE, rng_of(1, "f1")).hosts) == 2
     assert "db2" in hosts
     assert pick("majority-without-leader", BESIDE, rng_of(1, "f1")).hosts == ("db1", "db3")
 
 
 @pytest.mark.parametrize(
-    ("shape", "targets", "view", "cut"),
+    ("shape", "targets", "view", "unreachable"),
     [
         ("isolate", "leader", VIEW, {"db1", *STORE, "proxy"}),
         ("from-store", "leader", VIEW, set(STORE)),
@@ -65,16 +65,16 @@ def test_a_primary_that_is_a_decider_counts_toward_their_majority() -> None:
         ("link", "leader, host:s1", VOTING, {"s1"}),
     ],
 )
-def test_a_cut_reaches_services_if_they_decide_or_are_named(
-    shape: str, targets: str, view: ClusterView, cut: set[str]
+def test_a_partition_reaches_services_if_they_decide_or_are_named(
+    shape: str, targets: str, view: ClusterView, unreachable: set[str]
 ) -> None:
-    assert cut_from("db2", shape, targets, view) == cut
+    assert partitioned_from("db2", shape, targets, view) == unreachable
 
 
-def test_halves_put_either_part_of_the_deciders_on_the_side_of_the_primary() -> None:
-    cuts = [cut_from("db2", "halves", "", seed=seed) for seed in range(20)]
-    assert all("db1" in cut for cut in cuts)
-    assert {len(cut.intersection(STORE)) for cut in cuts} == {1, 2}
+def test_halves_put_either_part_of_the_coordinators_on_the_side_of_the_primary() -> None:
+    sides = [partitioned_from("db2", "halves", "", seed=seed) for seed in range(20)]
+    assert all("db1" in unreachable for unreachable in sides)
+    assert {len(unreachable.intersection(STORE)) for unreachable in sides} == {1, 2}
 
 
 @pytest.mark.parametrize(
@@ -88,14 +88,14 @@ def test_halves_put_either_part_of_the_deciders_on_the_side_of_the_primary() -> 
     ],
 )
 def test_max_down_holds_for_members_and_services_separately(faults: list[tuple[str, str, str]], refused: bool) -> None:
-    lines = [Fault(f"f{n}", kind, 1, 1, targets, shape) for n, (kind, targets, shape) in enumerate(faults)]
-    schedule = Schedule.storm_only(lines, servers=2, end_s=3)
-    assert bool(within(schedule, Limits(1), MEMBERS, services=VIEW.services, deciders=STORE)[1]) == refused
+    lines = [Fault(f"f{n}", fault_type, 1, 1, targets, shape) for n, (fault_type, targets, shape) in enumerate(faults)]
+    schedule = Schedule.fault_phase_only(lines, servers=2, end_s=3)
+    assert bool(within(schedule, Limits(1), MEMBERS, services=VIEW.services, coordinators=STORE)[1]) == refused
 
 
 # ---- storms ----------------------------------------------------------------------------------------------------------
 
-USUAL = [kind for kind in default_kinds() if kind not in NAME_KINDS]
+USUAL = [fault_type for fault_type in default_fault_types() if fault_type not in DNS_FAULT_TYPES]
 PATRONI = Context(2, USUAL, SUPPORTING, ("elected",), detect_s=30.0, recovery_s=80.0, primary=Primary(3, agent="a"))
 
 
@@ -103,13 +103,13 @@ def scenarios_of(schedule: Schedule) -> list[str]:
     return [name.partition(".")[0] for name in dict.fromkeys(fault.scenario for fault in schedule.faults) if name]
 
 
-def test_a_default_storm_has_time_for_a_held_failover_and_faults_of_the_deciders() -> None:
-    cursor = ScheduleCursor(storm.draw(1, PATRONI, storm.primary_s(30.0)))
+def test_a_default_schedule_has_time_for_a_held_failover_and_faults_of_the_coordinators() -> None:
+    cursor = ScheduleCursor(generator.generate(1, PATRONI, generator.primary_s(30.0)))
     while (entry := cursor.next) is not None:  # each wait takes about as long as a server needs to rejoin
         cursor.advance(15.0 if entry.step == WAIT else 0.0)
     ran = cursor.recorded()
-    assert (ran.faults[0].kind, ran.faults[0].targets, ran.faults[0].until) == ("kill", "leader", "converged")
-    assert scenarios_of(ran)[:4] == ["dead-primary", "primary-loses-deciders", "deciders-down", "frozen-agent"]
+    assert (ran.faults[0].type, ran.faults[0].targets, ran.faults[0].until) == ("kill", "leader", "converged")
+    assert scenarios_of(ran)[:4] == ["dead-primary", "primary-loses-coordinators", "coordinators-down", "frozen-agent"]
     assert [(fault.targets, fault.shape) for fault in ran.faults if fault.for_s is None] == [("leader", "isolate")]
 
 
@@ -117,23 +117,23 @@ def test_a_default_storm_has_time_for_a_held_failover_and_faults_of_the_deciders
     ("primary", "view"),
     [
         (Primary(3), VIEW),
-        (Primary(1), replace(VIEW, deciders=("s1",))),
+        (Primary(1), replace(VIEW, coordinators=("s1",))),
         (Primary(3, are_members=True), BESIDE),
         (Primary(), ClusterView(MEMBERS, leader="db2")),
     ],
 )
-def test_every_drawn_fault_is_possible_with_these_deciders(primary: Primary, view: ClusterView) -> None:
-    drawn = storm.draw(1, PATRONI._replace(servers=len(view.servers), primary=primary), 9000.0)
-    assert parse(drawn.to_json()) == drawn
-    assert not {"stale-voter", "split-vote", "frozen-agent"}.intersection(scenarios_of(drawn))
-    assert drawn.missing_roles(len(view.servers), 0, len(view.deciders)) == drawn.unwatched(view) == []
-    for fault in (fault for fault in drawn.faults if "@" not in fault.targets and not fault.when):
+def test_every_generated_fault_is_possible_with_these_coordinators(primary: Primary, view: ClusterView) -> None:
+    generated = generator.generate(1, PATRONI._replace(servers=len(view.servers), primary=primary), 9000.0)
+    assert parse(generated.to_json()) == generated
+    assert not {"stale-voter", "split-vote", "frozen-agent"}.intersection(scenarios_of(generated))
+    assert generated.missing_roles(len(view.servers), 0, len(view.coordinators)) == generated.unwatched(view) == []
+    for fault in (fault for fault in generated.faults if "@" not in fault.targets and not fault.when):
         assert resolve(fault, view, 1).hosts, fault
         if set(hosts_of(fault.targets, view)).intersection(view.services):
-            assert not any(backend.is_prepared for backend in KINDS[fault.kind].backends), fault
+            assert not any(backend.is_prepared for backend in FAULT_TYPES[fault.type].backends), fault
 
 
-def test_a_storm_leaves_most_deciders_up_if_only_one_may_be_down() -> None:
-    names = scenarios_of(storm.draw(1, PATRONI._replace(max_down=1), 2000.0))
-    assert "failover-without-decider" in names
-    assert "deciders-down" not in names
+def test_a_generated_schedule_leaves_most_coordinators_up_if_only_one_may_be_down() -> None:
+    names = scenarios_of(generator.generate(1, PATRONI._replace(max_down=1), 2000.0))
+    assert "failover-without-coordinator" in names
+    assert "coordinators-down" not in names

@@ -15,9 +15,9 @@ from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import START, STOP, entries
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
-EMPTY = Schedule.storm_only(servers=5, seed=1)
+EMPTY = Schedule.fault_phase_only(servers=5, seed=1)
 LED = ClusterView(HOSTS, leader="n1")
-LEASED = ClusterView(HOSTS, leader="n1", candidates=("n4", "n5"), acting=("n4",), waiting=("n5",))
+LEASED = ClusterView(HOSTS, leader="n1", candidates=("n4", "n5"), working=("n4",), waiting=("n5",))
 
 
 def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None = None) -> Schedule:
@@ -51,9 +51,9 @@ def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None 
         (LED, ["kill n2, n3, n4, n5", "pause n3"], ["followers", "@f1.2"]),
         (LED, ["pause all", "kill n1"], ["all", "leader"]),
         (replace(LED, observers=frozenset({"n5"})), ["kill n5"], ["observer"]),
-        (LEASED, ["kill n4", "kill n5"], ["acting", "waiting except @f1"]),
+        (LEASED, ["kill n4", "kill n5"], ["working", "waiting except @f1"]),
         (LEASED, ["kill n1", "stop f1", "kill n2"], ["store-leader", "voter except store-leader"]),
-        (LEASED, ["pause n4, n5", "kill n4", "kill n1, n2, n3"], ["candidates", "acting", "store"]),
+        (LEASED, ["pause n4, n5", "kill n4", "kill n1, n2, n3"], ["candidates", "working", "store"]),
     ],
 )
 def test_hosts_become_roles_and_references(view: ClusterView, steps: list[str], targets: list[str]) -> None:
@@ -67,7 +67,7 @@ def test_steps_of_one_instant_keep_their_order_and_a_fault_in_force_gets_an_end(
 
 
 @pytest.mark.parametrize("shape", ["halves", "link", "one-way", "bridge"])
-def test_a_shape_that_draws_servers_treats_the_leader_alike_in_a_repeat(shape: str) -> None:
+def test_a_shape_that_picks_servers_treats_the_leader_alike_in_a_repeat(shape: str) -> None:
     def of_leader(grudge: Mapping[str, list[str]], leader: str) -> tuple[int, int]:
         return len(grudge.get(leader, ())), sum(leader in others for others in grudge.values())
 
@@ -94,12 +94,12 @@ def test_a_repeat_under_another_leader_hits_the_same_servers_but_for_their_names
     assert len(pairs) == len(dict(pairs)) == len({repeated for _, repeated in pairs})
 
 
-def test_changes_of_members_and_hosts_outside_them_become_roles_and_references() -> None:
+def test_membership_changes_and_hosts_outside_them_become_roles_and_references() -> None:
     recording, view = Recording(replace(EMPTY, servers=3)), ClusterView(HOSTS[:3], leader="n1", spares=HOSTS[3:])
     after = ClusterView(("n2", "n3", "n4"), leader="n2", spares=("n5",), removed=("n1",))
     steps = [("replace-member", "n1", view), ("kill", "n1", after), ("kill", "n4", after), ("add-member", "n5", after)]
-    for number, (kind, host, seen) in enumerate(steps, 1):
-        resolved = recording.resolve(Fault(f"f{number}", kind, 0.0, 1.0, host), seen)
+    for number, (fault_type, host, seen) in enumerate(steps, 1):
+        resolved = recording.resolve(Fault(f"f{number}", fault_type, 0.0, 1.0, host), seen)
         assert resolved.targets == (("n1", "n4") if number == 1 else (host,))
         recording.start(resolved.fault, 1.0, resolved.targets)
         recording.stop(resolved.fault.id, 1.0)

@@ -11,25 +11,27 @@ from typing import Any
 
 import pytest
 
+from onethrone.nemesis import generator
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, Fault, Kind, check
+from onethrone.nemesis.faults import FAULT_TYPES, Fault, FaultType, check
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.script import Context
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
 
 @pytest.mark.parametrize("servers", [3, 5])
-def test_the_leader_is_cut_off_for_all_of_majority_recovery_where_partitions_are_allowed(servers: int) -> None:
+def test_the_leader_is_isolated_for_all_of_majority_recovery_where_partitions_are_allowed(servers: int) -> None:
     for seed in range(50):
-        for kinds, allowed in (((), True), (("kill", "pause"), False)):
-            first = next(fault for fault in draw(seed, servers, kinds=kinds).faults if fault.for_s is None)
+        for fault_types, allowed in (((), True), (("kill", "pause"), False)):
+            first = next(
+                fault for fault in generate(seed, servers, fault_types=fault_types).faults if fault.for_s is None
+            )
             assert first.targets == "leader"
-            assert ((first.kind, first.shape) == ("partition", "isolate")) == allowed
+            assert ((first.type, first.shape) == ("partition", "isolate")) == allowed
 
 
-def test_the_same_seed_draws_the_same_in_another_process_and_another_seed_another() -> None:
-    script = "from tests.support.storms import draw; print(draw(7, 5).to_json())"
+def test_the_same_seed_generates_the_same_in_another_process_and_another_seed_another() -> None:
+    script = "from tests.support.generated_schedules import generate; print(generate(7, 5).to_json())"
     texts = {
         subprocess.run(
             [sys.executable, "-c", script],
@@ -42,62 +44,62 @@ def test_the_same_seed_draws_the_same_in_another_process_and_another_seed_anothe
         + "\n"
         for hash_seed in ("1", "2")
     }
-    assert texts == {draw(7, 5).to_json()}
-    assert draw(8, 5).to_json() not in texts
+    assert texts == {generate(7, 5).to_json()}
+    assert generate(8, 5).to_json() not in texts
 
 
-def test_a_kind_that_no_host_can_do_is_refused_by_name() -> None:
+def test_a_fault_type_that_no_host_can_do_is_refused_by_name() -> None:
     with pytest.raises(ScheduleError, match="delay needs netem"):
-        storm.check_kinds(("delay",), ["nft"])
+        generator.check_fault_types(("delay",), ["nft"])
     with pytest.raises(ScheduleError, match="there is no kind 'meteor'"):
-        storm.check_kinds(("meteor",), ["nft"])
+        generator.check_fault_types(("meteor",), ["nft"])
 
 
 def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None:
-    drawn = draw(1, 5, kinds=("delay", "kill"))
-    refused = drawn.refusals({"n1": {"netem": ""}, "n2": {"netem": "no netem", "delay-line": "too old"}})
+    generated = generate(1, 5, fault_types=("delay", "kill"))
+    refused = generated.refusals({"n1": {"netem": ""}, "n2": {"netem": "no netem", "delay-line": "too old"}})
     assert len(refused) == 1
     assert refused[0].startswith("n2 cannot do delay (f")
     assert refused[0].endswith("): no netem; too old")
 
 
-@pytest.mark.parametrize("act_s", [0.0, 12.0, 40.0])
+@pytest.mark.parametrize("phase_s", [0.0, 12.0, 40.0])
 @pytest.mark.parametrize("detect_s", [0.1, 1.5, 20.0])
-def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: float, detect_s: float) -> None:
+def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(phase_s: float, detect_s: float) -> None:
     with pytest.raises(ScheduleError) as caught:
-        draw(1, 5, 1.0, recovery_s=act_s, detect_s=detect_s)
+        generate(1, 5, 1.0, recovery_s=phase_s, detect_s=detect_s)
     least_s = float(re.findall(r"use (\S+) s or more", str(caught.value))[0])
-    assert draw(1, 5, least_s, recovery_s=act_s, detect_s=detect_s).faults
+    assert generate(1, 5, least_s, recovery_s=phase_s, detect_s=detect_s).faults
     if least_s > 20:
         with pytest.raises(ScheduleError):
-            draw(1, 5, least_s - 0.1, recovery_s=act_s, detect_s=detect_s)
+            generate(1, 5, least_s - 0.1, recovery_s=phase_s, detect_s=detect_s)
 
 
 def test_too_short_or_too_small_is_refused_with_what_would_do() -> None:
     with pytest.raises(ScheduleError, match="use 20 s or more"):
-        draw(1, 5, 10.0)
+        generate(1, 5, 10.0)
     with pytest.raises(ScheduleError, match="at least 3"):
-        draw(1, 2)
+        generate(1, 2)
 
 
 def test_steps_come_in_the_order_of_their_times_and_phases_cover_the_whole() -> None:
-    drawn = draw(3, 5)
-    steps = drawn.steps()
+    generated = generate(3, 5)
+    steps = generated.steps()
     assert [step.at_s for step in steps] == sorted(step.at_s for step in steps)
     assert sorted((step.fault.id, step.step) for step in steps) == sorted(
-        (part_id, step) for part_id in drawn.faults_by_part() for step in ("start", "stop")
+        (part_id, step) for part_id in generated.faults_by_part() for step in ("start", "stop")
     )
-    assert [name for _, name in drawn.phases()] == ["calm", "storm", "majority", "everyone", "end"]
+    assert [name for _, name in generated.phases()] == ["calm", "storm", "majority", "everyone", "end"]
 
 
 def test_a_saved_schedule_is_read_again_as_it_was(tmp_path: Path) -> None:
-    drawn = draw(11, 5)
-    drawn.save(tmp_path / "schedule.json")
-    assert schedules.load(tmp_path / "schedule.json") == drawn
+    generated = generate(11, 5)
+    generated.save(tmp_path / "schedule.json")
+    assert schedules.load(tmp_path / "schedule.json") == generated
 
 
 def document(**changes: Any) -> tuple[dict[str, Any], dict[str, Any]]:
-    fault = {"id": "f1", "kind": "kill", "at_s": 5.0, "for_s": 1.0, "targets": "leader"}
+    fault = {"id": "f1", "type": "kill", "at_s": 5.0, "for_s": 1.0, "targets": "leader"}
     head = {
         "schema": 2,
         "seed": 1,
@@ -114,7 +116,7 @@ def document(**changes: Any) -> tuple[dict[str, Any], dict[str, Any]]:
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        ({"kind": "meteor"}, "s.json: faults[0] (f1): kind: there is no kind 'meteor'"),
+        ({"type": "meteor"}, "s.json: faults[0] (f1): type: there is no kind 'meteor'"),
         ({"at_s": "soon"}, "s.json: Expected `float`, got `str` - at `$.faults[0].at_s`"),
         ({"targets": "boss"}, "s.json: faults[0] (f1): targets: there is no target 'boss'"),
         ({"until_s": 9}, "s.json: Object contains unknown field `until_s`"),
@@ -157,12 +159,12 @@ def test_a_wrong_file_is_named_with_what_is_wrong(text: str, says: str) -> None:
 
 
 def test_a_file_of_release_0_1_is_read_with_the_new_names_of_its_phases() -> None:
-    drawn = draw(11, 5)
-    old = json.loads(drawn.to_json()) | {"schema": 1}
+    generated = generate(11, 5)
+    old = json.loads(generated.to_json()) | {"schema": 1}
     old["core_at_s"], old["all_at_s"] = old.pop("majority_at_s"), old.pop("everyone_at_s")
-    assert parse(json.dumps(old), "old.json") == drawn
+    assert parse(json.dumps(old), "old.json") == generated
     del old["schema"]
-    assert parse(json.dumps(old), "old.json") == drawn
+    assert parse(json.dumps(old), "old.json") == generated
     with pytest.raises(ScheduleError, match="core_at_s"):
         parse(json.dumps(old | {"schema": 2}), "new.json")
 
@@ -179,8 +181,8 @@ def test_a_schedule_may_be_empty() -> None:
 
 
 def test_at_one_time_what_ends_comes_before_what_begins() -> None:
-    first = Fault(id="f1", kind="kill", at_s=1.0, for_s=1.0, targets="leader")
-    second = Fault(id="f2", kind="kill", at_s=2.0, for_s=1.0, targets="leader")
+    first = Fault(id="f1", type="kill", at_s=1.0, for_s=1.0, targets="leader")
+    second = Fault(id="f2", type="kill", at_s=2.0, for_s=1.0, targets="leader")
     both = Schedule(
         seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(first, second)
     )
@@ -197,7 +199,7 @@ def test_no_more_servers_break_permanently_than_are_tolerated(tolerated: int) ->
     for seed in range(50):
         held = [
             fault
-            for fault in storm.draw(seed, Context(7, ["kill"]), tolerated_failures=tolerated).faults
+            for fault in generator.generate(seed, Context(7, ["kill"]), tolerated_failures=tolerated).faults
             if fault.for_s is None
         ]
         assert len(held) <= tolerated
@@ -225,12 +227,15 @@ def test_a_fault_of_several_parts_is_a_line_of_the_schedule_and_steps_of_each_pa
     ]
 
 
-@pytest.mark.parametrize("kind", [kind for kind in KINDS.values() if kind.name in ("cold-start", "rolling-restart")])
-def test_parts_are_faults_of_their_own_within_the_time_of_the_whole(kind: Kind) -> None:
+@pytest.mark.parametrize(
+    "fault_type",
+    [fault_type for fault_type in FAULT_TYPES.values() if fault_type.name in ("cold-start", "rolling-restart")],
+)
+def test_parts_are_faults_of_their_own_within_the_time_of_the_whole(fault_type: FaultType) -> None:
     for seed in range(40):
-        for fault in draw(seed, 5, kinds=(kind.name,)).faults:
+        for fault in generate(seed, 5, fault_types=(fault_type.name,)).faults:
             if fault.for_s is not None:
-                parts = kind.parts(fault, 5)
+                parts = fault_type.parts(fault, 5)
                 assert len({part.id for part in parts}) == len(parts)
                 assert fault.id in {part.id for part in parts}
                 for part in parts:

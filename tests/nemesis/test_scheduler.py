@@ -27,16 +27,16 @@ from onethrone.nemesis.scheduler import (
 )
 from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import TimelineEntry
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 YES = HostAnswer(True, {"gone": True}, began=5)
 NO = HostAnswer(False, {}, "there is no server")
 NOBODY_KNOWS = HostAnswer(False, {}, "no answer within 20 s", unknown=True)
 
-KILL = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="leader")
-KILL_TWO = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="followers")
-PERMANENT = Fault(id="f1", kind="pause", at_s=1.0, targets="leader")
+KILL = Fault(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="leader")
+KILL_TWO = Fault(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="followers")
+PERMANENT = Fault(id="f1", type="pause", at_s=1.0, targets="leader")
 
 
 def scheduler_of(*faults: Fault) -> NemesisScheduler:
@@ -183,7 +183,7 @@ def test_what_a_permanent_fault_holds_is_broken_from_its_start_to_the_end_of_its
 
 
 def test_a_leader_that_has_lost_its_clients_for_good_can_still_be_hit() -> None:
-    scheduler = scheduler_of(Fault(id="f1", kind="cut-clients", at_s=1.0, targets="leader"))
+    scheduler = scheduler_of(Fault(id="f1", type="isolate-clients", at_s=1.0, targets="leader"))
     due(scheduler, "start", "f1")
     assert scheduler.broken == []
 
@@ -204,7 +204,7 @@ def test_a_permanent_fault_that_failed_holds_its_servers_until_its_stop() -> Non
 
 
 def test_at_the_end_everything_in_force_is_undone_once() -> None:
-    second = Fault(id="f2", kind="pause", at_s=1.0, for_s=2.0, targets="follower")
+    second = Fault(id="f2", type="pause", at_s=1.0, for_s=2.0, targets="follower")
     scheduler = scheduler_of(KILL, second)
     due(scheduler, "start", "f1")
     answered(scheduler, {"n2": YES})
@@ -223,8 +223,8 @@ def test_a_phase_is_an_op_of_the_controller() -> None:
 
 
 def test_at_one_instant_first_come_the_stops_then_the_phase_then_the_starts() -> None:
-    ends = Fault(id="f1", kind="kill", at_s=0.5, for_s=0.5, targets="leader")
-    begins = Fault(id="f2", kind="kill", at_s=1.0, for_s=1.0, targets="leader")
+    ends = Fault(id="f1", type="kill", at_s=0.5, for_s=0.5, targets="leader")
+    begins = Fault(id="f2", type="kill", at_s=1.0, for_s=1.0, targets="leader")
     at_one = [due for due in scheduler_of(begins, ends).timeline() if due.at_s == 1.0]
     assert [due.step for due in at_one] == ["stop", "phase", "start"]
     assert [due.fault and due.fault.id for due in at_one] == ["f1", None, "f2"]
@@ -243,7 +243,7 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
     data: st.DataObject, seed: int
 ) -> None:
     """The orders under way are answered in any order between what is due, and the schedule may break off anywhere."""
-    schedule = draw(seed, 3, 30.0, events=("elected",))
+    schedule = generate(seed, 3, 30.0, events=("elected",))
     scheduler = NemesisScheduler(schedule)
     under_way: list[Dispatch | Arm | Retry | StopAfter | ChangeAfter] = []
     open_: dict[str, RecordOp] = {}

@@ -59,7 +59,7 @@ def test_a_list_of_two_names_both_ends_of_a_link() -> None:
         assert resolve(Fault("f3", "partition", 0, 1, "n3, leader", "one-way"), VIEW, seed).grudge == {"n2": ["n3"]}
 
 
-def test_a_link_of_a_reference_to_nobody_is_not_drawn_at_random() -> None:
+def test_a_link_of_a_reference_to_nobody_is_not_picked_at_random() -> None:
     assert resolve(Fault("f3", "partition", 0, 1, "@f9", "link"), VIEW, 1).hosts == ()
 
 
@@ -96,16 +96,16 @@ def test_a_reference_needs_a_fault_with_one_set_of_targets(first: Fault, error: 
 
 
 def test_hosts_and_words_for_a_lease_are_found_inside_lists() -> None:
-    schedule = kills("leader, n4", "all except acting and host:n1")
+    schedule = kills("leader, n4", "all except working and host:n1")
     assert schedule.unknown_hosts(("n1", "n2", "n3")) == [
         ("f1", "targets", "there is no host 'n4'; there are: n1, n2, n3")
     ]
     assert schedule.unknown_hosts(("n1", "n4")) == []
-    assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(3, 0)] == [("f2", "acting")]
+    assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(3, 0)] == [("f2", "working")]
 
 
 def test_a_reference_exposes_only_the_role_of_its_fault() -> None:
-    schedule = kills("acting", "@f1")
+    schedule = kills("working", "@f1")
     assert schedule.hosts_exposed("kill", ClusterView(HOSTS, candidates=("n2", "n3"))) == {"n2", "n3"}
 
 
@@ -143,7 +143,7 @@ def test_every_subset_of_a_schedule_with_references_is_valid() -> None:
             assert len(parse(replace(schedule, faults=faults).only(kept).to_json()).faults) == size
 
 
-def test_a_storm_that_ends_early_leaves_no_reference_to_a_round_that_did_not_run() -> None:
+def test_a_fault_phase_that_ends_early_leaves_no_reference_to_a_round_that_did_not_run() -> None:
     rounds = [Fault(f"f{number}", "kill", 5.0 * number, 1, "leader", after="converged") for number in (1, 2)]
     faults = (*rounds, Fault("f3", "pause", 15, None, "@f2"))
     cursor = ScheduleCursor(

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.timeline import WAIT, ScheduleCursor, timed
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
 HELD = Fault("f1", "kill", 1.0, 1.0, "leader", until="converged")
 NEXT = Fault("f2", "pause", 2.0, 1.0, "leader", after="converged")
@@ -69,15 +69,15 @@ def test_a_schedule_without_conditions_keeps_its_times_and_its_file() -> None:
     assert recorded.to_json() == (
         '{"schema": 2, "seed": 1, "servers": 3, "duration_s": 7.0, "calm_s": 1.0, "majority_at_s": 5.0, '
         '"everyone_at_s": 6.0,\n "faults": [\n'
-        '  {"id":"f1","kind":"kill","at_s":1.0,"for_s":1.0,"targets":"leader"}\n ]}\n'
+        '  {"id":"f1","type":"kill","at_s":1.0,"for_s":1.0,"targets":"leader"}\n ]}\n'
     )
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_what_a_run_saves_repeats_it_by_its_conditions_and_by_its_times(seed: int) -> None:
     rng = random.Random(seed)
-    drawn = draw(seed, 5, events=("elected",))
-    times, recorded = walk(drawn, lambda _: rng.randrange(2000) / 1000)
+    generated = generate(seed, 5, events=("elected",))
+    times, recorded = walk(generated, lambda _: rng.randrange(2000) / 1000)
     assert json.loads(recorded.to_json())["schema"] == 3
     assert parse(recorded.to_json()) == recorded
     assert walk(recorded, recorded.waited_s.__getitem__) == (times, recorded)
@@ -95,14 +95,14 @@ def test_what_a_run_saves_repeats_it_by_its_conditions_and_by_its_times(seed: in
 
 
 @pytest.mark.parametrize("wait_s", [0.0, 0.5, 2.0, 6.0])
-def test_a_storm_fills_its_limit_and_a_slower_cluster_gets_its_first_faults(wait_s: float) -> None:
+def test_a_generated_schedule_fills_its_limit_and_a_slower_cluster_gets_its_first_faults(wait_s: float) -> None:
     for seed in range(10):
-        drawn = draw(seed, 3, 60.0)
-        times, recorded = walk(drawn, lambda _: wait_s)
+        generated = generate(seed, 3, 60.0)
+        times, recorded = walk(generated, lambda _: wait_s)
         assert 42 - 4 * wait_s < times["end"] <= 60
-        *storm, permanent = recorded.faults
-        assert storm == list(drawn.faults[: len(storm)])
-        assert (permanent.id, permanent.for_s) == (drawn.faults[-1].id, None)
+        *temporary, permanent = recorded.faults
+        assert temporary == list(generated.faults[: len(temporary)])
+        assert (permanent.id, permanent.for_s) == (generated.faults[-1].id, None)
 
 
 def test_the_first_round_runs_however_late_it_is() -> None:
@@ -121,7 +121,7 @@ def test_the_first_round_runs_however_late_it_is() -> None:
     ],
     ids=["in the warm-up", "at one instant", "between parts", "during a trigger"],
 )
-def test_a_limit_ends_the_storm_only_where_it_can_end(faults: tuple[Fault, ...]) -> None:
+def test_a_limit_ends_the_fault_phase_only_where_it_can_end(faults: tuple[Fault, ...]) -> None:
     late = replace(NEXT, id="f3", at_s=4.0)
     times, recorded = walk(schedule(*faults, late, limit_s=7.0), lambda _: 50.0)
     assert recorded.faults == faults
@@ -138,7 +138,7 @@ def test_time_that_the_driver_lost_otherwise_counts_against_the_limit() -> None:
 
 
 def test_a_run_that_broke_off_keeps_its_limit() -> None:
-    assert ScheduleCursor(draw(1, 3)).recorded().limit_s == 60
+    assert ScheduleCursor(generate(1, 3)).recorded().limit_s == 60
 
 
 def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
@@ -154,7 +154,7 @@ def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
         (schedule(replace(HELD, until="elected")), "until: there is no condition 'elected'; use 'converged'"),
         (schedule(replace(NEXT, after="f1")), "after: there is no condition 'f1'"),
         (schedule(replace(HELD, for_s=None)), "until: a fault that is held needs for_s"),
-        (schedule(replace(HELD, kind="rolling-restart")), "until: a rolling-restart is several faults in a row"),
+        (schedule(replace(HELD, type="rolling-restart")), "until: a rolling-restart is several faults in a row"),
         (schedule(until="ever"), "s.json: until: there is no condition 'ever'"),
         (replace(schedule(until="converged"), full_recovery_at_s=5.0), "until: each recovery phase needs a length"),
         (replace(schedule(until="converged"), duration_s=6.0), "until: each recovery phase needs a length"),

@@ -21,7 +21,7 @@ from onethrone.nemesis.targets import ClusterView
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 ELECTED = When("elected", within_s=2.0)
 KILL = Fault("f1", "kill", 1.0, 1.5, "reporter", when=ELECTED)
-CUT = Fault("f1", "partition", 1.0, 1.5, "reporter", "isolate", when=ELECTED)
+PARTITION = Fault("f1", "partition", 1.0, 1.5, "reporter", "isolate", when=ELECTED)
 KILL_LEADER = Fault("f1", "kill", 1.0, 1.5, "leader", when=ELECTED)
 
 BEGAN = HostAnswer(True, {"gone": True}, began=70_000_000, done=74_000_000, due=69_000_000)
@@ -96,7 +96,7 @@ def test_a_host_that_does_not_answer_may_have_begun_since_it_was_armed() -> None
 
 
 def test_links_on_other_hosts_follow_once_the_reporter_has_cut_its_own() -> None:
-    scheduler, _ = armed(CUT)
+    scheduler, _ = armed(PARTITION)
     commands = reported(scheduler, n1=MISSED, n2=MISSED, n3=BEGAN)
     assert notes(commands) == ["ok arm", "invoke start"]
     send = commands[-1]
@@ -107,12 +107,12 @@ def test_links_on_other_hosts_follow_once_the_reporter_has_cut_its_own() -> None
     assert (ok.type, ok.value["late_ms"], sorted(ok.value["evidence"])) == ("ok", 11.0, ["n1", "n2", "n3"])
 
 
-def test_two_servers_that_report_it_at_once_are_both_killed_but_not_both_cut_off() -> None:
+def test_two_servers_that_report_it_at_once_are_both_killed_but_not_both_isolated() -> None:
     scheduler, _ = armed(KILL)
     ok = reported(scheduler, n1=BEGAN, n2=BEGAN, n3=MISSED)[2]
     assert isinstance(ok, RecordOp)
     assert (ok.type, ok.value["effects"]) == ("ok", [{"down": ["n1", "n2"]}])
-    scheduler, _ = armed(CUT)
+    scheduler, _ = armed(PARTITION)
     commands = reported(scheduler, n1=BEGAN, n2=BEGAN, n3=MISSED)
     assert notes(commands) == ["ok arm", "invoke start", "info start", "invoke stop"]
     assert isinstance(commands[1], RecordOp)

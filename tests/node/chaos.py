@@ -11,7 +11,7 @@ from typing import Any
 from onethrone.node.protocol.core import BROADCAST
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import LEADING
-from tests.node.promises import Broken
+from tests.node.guarantees import Violated
 from tests.node.world import SECOND, SmallWorld
 
 CONVERGENCE_S = 8.0
@@ -20,7 +20,7 @@ STEPPING_DOWN_S = 2.5
 """A follower's read time-out and the leader's own, one after the other, and two ticks."""
 
 
-class Storm:
+class RandomFaultRun:
     def __init__(self, seed: int, server_class: type[Server] = Server, **settings: Any) -> None:
         servers, observers = [(3, 0), (3, 1), (5, 0), (4, 0)][seed % 4]
         slow = seed % 7 == 0
@@ -60,10 +60,10 @@ class Storm:
         world.run_until(self.is_caught_up, CONVERGENCE_S)
         trees = [host.server.database.nodes for host in world.hosts.values() if host.server is not None]
         if any(tree != trees[0] for tree in trees):
-            raise Broken("agreement", "the trees differ after all is healed")
+            raise Violated("agreement", "the trees differ after all is healed")
         lost = [r for r in world.replies if r.type == 1 and not r.error and f"/n{r.cxid}" not in trees[0]]
         if lost:
-            raise Broken("durability", f"acknowledged and lost: {lost[0]}")
+            raise Violated("durability", f"acknowledged and lost: {lost[0]}")
 
     def is_caught_up(self) -> bool:
         return len({h.server.database.committed_zxid for h in self.world.hosts.values() if h.server}) == 1
@@ -119,8 +119,8 @@ class Storm:
             if 2 * len(near & server.voters) > len(server.voters):
                 self.alone_since.pop(sid, None)
             elif world.now - self.alone_since.setdefault(sid, world.now) > STEPPING_DOWN_S * SECOND:
-                raise Broken("stepping-down", f"server {sid} leads without a quorum for {STEPPING_DOWN_S} s")
+                raise Violated("stepping-down", f"server {sid} leads without a quorum for {STEPPING_DOWN_S} s")
 
 
-def storm(seed: int, server_class: type[Server] = Server, faults: int = 12) -> SmallWorld:
-    return Storm(seed, server_class).run(faults)
+def run_random_faults(seed: int, server_class: type[Server] = Server, faults: int = 12) -> SmallWorld:
+    return RandomFaultRun(seed, server_class).run(faults)

@@ -6,8 +6,8 @@
 
 Its network keeps a connection's messages in order; a cut link holds them back (as TCP does) and makes dials time out.
 A storage effect is on the disk when it is performed; a crash drops the effects that follow.  While it runs, the world
-asserts the promises of the protocol (`tests.node.promises`): it raises `Broken` with the name of the one that does not
-hold.
+asserts the promises of the protocol (`tests.node.guarantees`): it raises `Violated` with the name of the one that does
+not hold.
 
 Why it is not the simulator (`harness.simulator.world`):
 
@@ -51,7 +51,7 @@ from onethrone.node.protocol.events import (
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
 from onethrone.node.wire.messages import FOLLOWING, LEADING, OBSERVING
-from tests.node.promises import Broken, Promises
+from tests.node.guarantees import Guarantees, Violated
 
 SECOND = 1000 * MS
 EMPTY = Durable(0, 0, 0, b"", ())
@@ -114,7 +114,7 @@ class SmallWorld:
         self.cut: set[tuple[int, int]] = set()
         self.queue: list[tuple[int, int, Callable[[], None]]] = []
         self.sequence = 0
-        self.promises = Promises(self.hosts)
+        self.guarantees = Guarantees(self.hosts)
         self.coverage_points: set[str] = set()
         self.replies: list[Reply] = []
         self.reports: list[tuple[int, int, dict[str, Any]]] = []
@@ -147,7 +147,7 @@ class SmallWorld:
             action()
             if condition():
                 return (self.now - started_at) / SECOND
-        raise Broken("convergence", f"not within {limit_s} s: {self.describe()}")
+        raise Violated("convergence", f"not within {limit_s} s: {self.describe()}")
 
     def describe(self) -> str:
         return "; ".join(
@@ -166,7 +166,7 @@ class SmallWorld:
         durable = host.disk.load()
         host.disk = Disk(durable)
         host.server = self.classes[sid](self.configs[sid], durable)
-        self.promises.on_started(sid)
+        self.guarantees.on_started(sid)
         self.perform(sid, host.server.start(self.now))
 
     def start_all(self) -> None:
@@ -231,12 +231,12 @@ class SmallWorld:
                     self.crash(sid)
                     return
                 host.crash_in -= 1
-            self.promises.on_effect(sid, effect)
+            self.guarantees.on_effect(sid, effect)
             self.effects_done += 1
             if self.trace is not None:
                 self.trace.append((self.now, sid, effect))
             self.do(sid, host, effect)
-        self.promises.on_step(sid, server)
+        self.guarantees.on_step(sid, server)
 
     def do(self, sid: int, host: SmallHost, effect: Effect) -> None:
         if isinstance(effect, Send):

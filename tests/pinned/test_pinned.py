@@ -41,7 +41,7 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.report.build import build as report_data
 from onethrone.harness.shrink.case_file import load as load_case
-from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.parameters import generate_parameters
 from onethrone.harness.simulator.run import schedule_for_seed, simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.node.bugs import names as bug_names
@@ -131,9 +131,9 @@ def of_history(run: SimulatedRun) -> Digests:
 def of_verdict(verdict: dict[str, Any], folder: Path | None = None) -> Digests:
     """Each promise's result, their order, and the rest of what results.json holds."""
     rest = {field: value for field, value in verdict.items() if field != "results"}
-    digests = {promise: digest_of_value(result, folder) for promise, result in verdict["results"].items()}
+    digests = {guarantee: digest_of_value(result, folder) for guarantee, result in verdict["results"].items()}
     assert digests
-    return digests | {"all but the promises": digest_of_value(rest, folder)}
+    return digests | {"all but the guarantees": digest_of_value(rest, folder)}
 
 
 def histories() -> Digests:
@@ -152,7 +152,7 @@ def verdicts() -> Digests:
             digests |= prefixed(path.stem, of_verdict(verdict, path.parent))
             orders.add(tuple(verdict["results"]))
     (order,) = orders
-    return digests | {"order of the promises": digest_of_value(order)}
+    return digests | {"order of the guarantees": digest_of_value(order)}
 
 
 def odd_verdicts() -> Digests:
@@ -277,10 +277,10 @@ def test_a_difference_names_its_item() -> None:
     ]
 
 
-def test_the_runs_that_are_pinned_have_many_faults_and_broken_promises() -> None:
+def test_the_runs_that_are_pinned_have_many_faults_and_violated_guarantees() -> None:
     """Digests of runs in which nothing happens would pin nothing."""
     for seed in SEEDS_OF_ENSEMBLES:
         for name, (servers, settings) in ENSEMBLES.items():
-            schedule, _ = schedule_for_seed(seed, servers, settings, draw_parameters(seed))
+            schedule, _ = schedule_for_seed(seed, servers, settings, generate_parameters(seed))
             assert len(schedule.faults) >= 10, (name, seed)
-    assert simulate(1, servers=5, bug="half-quorum").broken
+    assert simulate(1, servers=5, bug="half-quorum").violated

@@ -103,9 +103,9 @@ def show(bugs: Sequence[Bug], made: Sequence[Attempt]) -> int:
         for name in names:
             print("\n".join(attempt.line for attempt in made if attempt.bug == name) or f"{name:28} not tried")
     if any(FAILED in attempt.controls for attempt in last.values()):
-        return exit_codes.INVALID
+        return exit_codes.FAILED
     is_complete = len(last) == len(bugs) and not any(attempt.error for attempt in last.values())
-    return exit_codes.VALID if is_complete else exit_codes.UNKNOWN
+    return exit_codes.PASSED if is_complete else exit_codes.INCONCLUSIVE
 
 
 def record(made: Sequence[Attempt]) -> None:

@@ -13,7 +13,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.series import journal
 
 CAMPAIGN, RUNS = "campaign", "runs"
-PASSED, FAILED, UNKNOWN = "passed", "failed", "unknown"
+PASSED, FAILED, INCONCLUSIVE = "passed", "failed", "inconclusive"
 COLUMN = "found unaided in"
 
 

@@ -54,13 +54,13 @@ def resembles(title: str) -> Symptom:
     return shows
 
 
-def breaks(row: str, *promises: str) -> Symptom:
+def violates(row: str, *guarantees: str) -> Symptom:
     """The symptom of a row whose own runs may be valid, and a violation that the bug can cause."""
-    return lambda run: not set(promises).isdisjoint(run.verdict.broken) and rows.FINDINGS[row].shows(run)
+    return lambda run: not set(guarantees).isdisjoint(run.verdict.violated) and rows.FINDINGS[row].shows(run)
 
 
 REAL_BUGS = (
-    Bug("p4394", REAL, 5100, "zookeeper", symptom=breaks("p4394", "durability", "linearizable")),
+    Bug("p4394", REAL, 5100, "zookeeper", symptom=violates("p4394", "durability", "linearizable")),
     Bug("backoff", REAL, 5200, "zookeeper", symptom=resembles("stalls after a long partition")),
     Bug("stale-zxid", REAL, 5300, "zookeeper", symptom=resembles("stale zxid")),
     Bug("nats-votes", REAL, 5400, "nats", "version=2.12.3", "version=2.12.4", resembles("forgets votes")),
@@ -83,7 +83,7 @@ REAL_BUGS = (
         REAL,
         5900,
         str(rows.HERE / "candidates" / "etcd_lease.toml"),
-        symptom=breaks("etcd-hung-sync", "mutual-exclusion", "lease-expiry"),
+        symptom=violates("etcd-hung-sync", "mutual-exclusion", "lease-expiry"),
         hosts="lab:6",
     ),
 )

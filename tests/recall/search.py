@@ -28,7 +28,7 @@ from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.common import exit_codes
 from onethrone.harness.results import verdict_file
 from tests.findings.rows import Run
-from tests.recall.attempts import CAMPAIGN, FAILED, PASSED, UNKNOWN, Attempt
+from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, Attempt
 from tests.recall.bugs import Bug
 
 DEFAULT_RUNS = CONTROL_TRIES = 2
@@ -43,7 +43,9 @@ class SearchError(Exception):
 
 def control_result(bug: Bug, control: Run) -> str:
     """Rule 3.  A real release may break a promise through another bug."""
-    return FAILED if bug.shows_in(control) else UNKNOWN if control.verdict.valid_among_many == "unknown" else PASSED
+    return (
+        FAILED if bug.shows_in(control) else INCONCLUSIVE if control.verdict.valid_among_many == "unknown" else PASSED
+    )
 
 
 class Search:
@@ -78,10 +80,10 @@ class Search:
             return
         attempt.runs[word] = attempt.runs.get(word, 0) + 1
         attempt.took_s = round(time.monotonic() - self._started, 1)
-        verdict = verdict_file.read(folder / "results.json") if word == "invalid" else None
+        verdict = verdict_file.read(folder / "results.json") if word == "failed" else None
         if verdict and self._bug.shows_in(Run(folder, verdict)):
             attempt.find = str(folder.relative_to(self._folder))
-            attempt.violations = list(dict.fromkeys(f"{each.promise} ({each.code})" for each in verdict.violations))
+            attempt.violations = list(dict.fromkeys(f"{each.guarantee} ({each.code})" for each in verdict.violations))
 
     def _run_campaign(self) -> None:
         attempt = self._attempt
@@ -97,14 +99,14 @@ class Search:
                 if attempt.find:
                     break
         self.note_new_runs()
-        if not attempt.find and (process.returncode not in exit_codes.JUDGED or not attempt.runs):
+        if not attempt.find and (process.returncode not in exit_codes.VERDICTS or not attempt.runs):
             raise self._failure(CAMPAIGN, process)
 
     def _run_defaults(self) -> None:
         for seed in range(self._attempt.seed, self._attempt.seed + DEFAULT_RUNS):
             run = self._run_once(f"seed-{seed}", *self._bug.options, "--hosts", self._bug.hosts, "--seed", str(seed))
             valid = run.verdict.valid
-            self._note("valid" if valid is True else "invalid" if valid is False else UNKNOWN, run.folder)
+            self._note("passed" if valid is True else "failed" if valid is False else INCONCLUSIVE, run.folder)
             if self._attempt.find:
                 break
 
@@ -112,7 +114,7 @@ class Search:
         options = ["--schedule", str(self._folder / self._attempt.find), "--set", self._bug.cure]
         for number in range(1, CONTROL_TRIES + 1):
             self._attempt.controls.append(control_result(self._bug, self._run_once(f"control-{number}", *options)))
-            if self._attempt.controls[-1] != UNKNOWN:
+            if self._attempt.controls[-1] != INCONCLUSIVE:
                 break
 
     def _run_once(self, name: str, *options: str) -> Run:
@@ -121,7 +123,7 @@ class Search:
                 pass
         folder = (self._folder / name / "latest").resolve()
         verdict = verdict_file.read(folder / "results.json")
-        if verdict is None or process.returncode not in exit_codes.JUDGED:
+        if verdict is None or process.returncode not in exit_codes.VERDICTS:
             raise self._failure(name, process)
         return Run(folder, verdict)
 

@@ -16,13 +16,13 @@ from tests.findings.__main__ import PAGE
 from tests.findings.rows import FINDINGS, HERE, Run
 from tests.recall import attempts, libraries
 from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, unsettled
-from tests.recall.attempts import CAMPAIGN, FAILED, PASSED, RUNS, UNKNOWN, Attempt
+from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, RUNS, Attempt
 from tests.recall.bugs import REAL_BUGS, Bug, known_bugs
 from tests.recall.search import Search, control_result
 
 MUTANT = Bug("planted", "library", 1, "library.toml")
-LOSES_WRITES = replace(MUTANT, symptom=lambda run: "durability" in run.verdict.broken)
-GOOD, CUT_OFF = "good-run", "unknown-cut-off"
+LOSES_WRITES = replace(MUTANT, symptom=lambda run: "durability" in run.verdict.violated)
+GOOD, CUT_OFF = "good-run", "inconclusive-cut-off"
 TWO_LEADERS, LOST = "bad-two-leaders-in-one-epoch", "bad-acknowledged-value-lost"
 
 
@@ -55,20 +55,20 @@ def test_an_edit_whose_place_is_missing_or_ambiguous_is_refused(find: str, after
     assert error.value.where == "source"
 
 
-@pytest.mark.parametrize(("bug", "find", "invalid"), [(MUTANT, TWO_LEADERS, 1), (LOSES_WRITES, LOST, 2)])
-def test_the_find_is_the_first_invalid_run_with_the_symptom(bug: Bug, find: str, invalid: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("bug", "find", "failed"), [(MUTANT, TWO_LEADERS, 1), (LOSES_WRITES, LOST, 2)])
+def test_the_find_is_the_first_failed_run_with_the_symptom(bug: Bug, find: str, failed: int, tmp_path: Path) -> None:
     attempt = Attempt(bug.name, CAMPAIGN, 600)
     search = Search(bug, attempt, tmp_path, threading.Event())
     for history in (GOOD, CUT_OFF, TWO_LEADERS, LOST):
-        verdict, judged = run_of(history).verdict, outcome.JobOutcome(folder=f"runs/{history}")
-        judged.judged(verdict.valid)
-        folder = tmp_path / CAMPAIGN / "library" / "20261230T060000Z" / judged.folder
+        verdict, result = run_of(history).verdict, outcome.JobOutcome(folder=f"runs/{history}")
+        result.count_verdict(verdict.valid)
+        folder = tmp_path / CAMPAIGN / "library" / "20261230T060000Z" / result.folder
         folder.mkdir(parents=True)
         verdict_file.write(verdict, folder / "results.json")
-        outcome.save(judged, folder)
+        outcome.save(result, folder)
         search.note_new_runs()
     assert Path(attempt.find).name == find
-    assert attempt.runs == {"valid": 1, "unknown": 1, "invalid": invalid}
+    assert attempt.runs == {"passed": 1, "inconclusive": 1, "failed": failed}
 
 
 def test_a_real_bug_is_not_credited_with_the_violation_of_another() -> None:
@@ -81,7 +81,7 @@ def test_a_real_bug_is_not_credited_with_the_violation_of_another() -> None:
     ("bug", "history", "result"),
     [
         (MUTANT, GOOD, PASSED),
-        (MUTANT, CUT_OFF, UNKNOWN),
+        (MUTANT, CUT_OFF, INCONCLUSIVE),
         (MUTANT, TWO_LEADERS, FAILED),
         (LOSES_WRITES, TWO_LEADERS, PASSED),
         (LOSES_WRITES, LOST, FAILED),

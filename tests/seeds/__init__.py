@@ -53,7 +53,7 @@ def check_bug(bug: str, failing: int, followed: int, keep: Path) -> Outcome:
         problems = _through_the_commands(run, results, number < followed)
         outcome.problems.extend(problems)
         outcome.counts.update(
-            {"seeds", *(f"{violation.promise}/{violation.code}" for violation in run.verdict.violations)}
+            {"seeds", *(f"{violation.guarantee}/{violation.code}" for violation in run.verdict.violations)}
         )
         if not problems:
             shutil.rmtree(results)

@@ -39,7 +39,7 @@ BAD_FILES = {
     "prose.log": "This is not a server log.\n",
     "syntax.toml": "[[fault]\n",
     "unknown-key.toml": 'colour = "red"\n',
-    "unknown-fault.toml": '[[fault]]\nkind = "kil"\nat_s = 1\n',
+    "unknown-fault.toml": '[[fault]]\ntype = "kil"\nat_s = 1\n',
     "syntax.json": "{",
     "compose.yaml": "services: [\n",
 }
@@ -57,7 +57,7 @@ ERRORS = {
     "bad-duration": "run --hosts lab:3 --time-limit soon --dry-run",
     "short-time-limit": "run --hosts lab:3 --time-limit 1 --dry-run",
     "bad-seed": "run --hosts lab:3 --seed -1 --dry-run",
-    "unknown-fault-type": "run --hosts lab:3 --kinds kil --dry-run",
+    "unknown-fault-type": "run --hosts lab:3 --faults kil --dry-run",
     "unknown-scenario": "run --hosts lab:3 --scenario nope --dry-run",
     "unknown-setting": "run --system etcd --hosts lab:3 --set nope=1 --dry-run",
     "missing-schedule": "run --hosts lab:3 --schedule missing.toml --dry-run",
@@ -69,7 +69,7 @@ ERRORS = {
     "check-missing-run": "check missing",
     "check-missing-run-json": "check missing --json",
     "check-not-a-history": "check prose.log",
-    "check-missing-guarantee": "check run --promise missing.py:check",
+    "check-missing-guarantee": "check run --guarantee missing.py:check",
     "report-format": "report run --to pdf",
     "report-group": "report run --group nope",
     "compare-runs": "compare run run",
@@ -97,7 +97,7 @@ def test_help(command: str, transcript: Transcript, snapshot: SnapshotAssertion)
     assert transcript.text() == snapshot
 
 
-@pytest.mark.parametrize("topic", ["systems", "stores", "faults", "bugs", "promises", "workloads"])
+@pytest.mark.parametrize("topic", ["systems", "stores", "faults", "bugs", "guarantees", "workloads"])
 def test_list(topic: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
     transcript.run("list", topic).expect(0)
     transcript.run("list", topic, "--json").expect(0)

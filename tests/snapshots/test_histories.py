@@ -42,7 +42,7 @@ def test_finding(history: Path, transcript: Transcript, snapshot: SnapshotAssert
     assert transcript.text() == snapshot
 
 
-@pytest.mark.parametrize("history", histories("checker/misjudged", "checker/disagreements"), ids=stem)
+@pytest.mark.parametrize("history", histories("checker/wrong_verdicts", "checker/disagreements"), ids=stem)
 def test_edge_case(history: Path, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
     transcript.add_verdict(copy_history(history))
     assert transcript.text() == snapshot

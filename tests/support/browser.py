@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Dialog, Page, expect, sync_playwright
 
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report import write_report
-from tests.support.stories import Story
+from tests.support.report_histories import ReportHistoryBuilder
 
 ARGS = [
     "--headless",
@@ -66,7 +66,7 @@ def open_report(chromium: Browser, tmp_path: Path) -> Iterator[Open]:
         errors.append(f"dialog: {dialog.message}")
         dialog.dismiss()
 
-    def open_page(source: Story | Path, verdict: Verdict, **context: Any) -> Page:
+    def open_page(source: ReportHistoryBuilder | Path, verdict: Verdict, **context: Any) -> Page:
         """`source` is a story, or the folder of a run."""
         history = source if isinstance(source, Path) else source.write(tmp_path / "history.jsonl")
         report = write_report(history, verdict, tmp_path / "report.html", RERUN)

@@ -22,7 +22,7 @@ from onethrone.harness.campaign.journal import SPEC, CampaignJournal, Job, JobSp
 from onethrone.harness.campaign.planning import forecast
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.nemesis.faults import default_kinds
+from onethrone.nemesis.faults import default_fault_types
 from tests.support.paths import RECORDED
 
 PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
@@ -30,7 +30,7 @@ PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
 
 def make_failure(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
     """A failure of a run on n1, n2 and n3."""
-    return Failure(Signature(str(catalog.promise_of(code)), code, "onethrone", bug), message, seed, 1.5)
+    return Failure(Signature(str(catalog.guarantee_of(code)), code, "onethrone", bug), message, seed, 1.5)
 
 
 def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:
@@ -38,7 +38,7 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     journal = CampaignJournal(folder)
-    journal.write("session", pid=1, length_s=9, kinds={})
+    journal.write("session", pid=1, length_s=9, fault_types={})
     _count(journal, make_job(1, canary=True, bug="half-quorum"), invalid=1)
     groups: set[str] = set()
     for number, run in enumerate(runs, 2):
@@ -47,7 +47,7 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
             job.target, job.bug = "planted", run.signature.bug
         coverage = run if isinstance(run, Coverage) else Coverage()
         (folder / "runs" / job.id).mkdir(parents=True)
-        save(JobOutcome(valid=1, coverage=coverage), folder / "runs" / job.id)
+        save(JobOutcome(passed=1, coverage=coverage), folder / "runs" / job.id)
         if isinstance(run, Failure):
             key = run.signature.key
             new = [] if key in groups else [msgspec.to_builtins(run)]
@@ -72,11 +72,11 @@ def make_job(number: int, **fields: Any) -> Job:
 def failing(*codes: str, system: str = "onethrone", seed: int = 7) -> JobOutcome:
     """A run whose first violation has the first code.  Its damage is the titles of the codes, worst first."""
     worst_first = [code for code in catalog.violation_types() if code in codes]
-    damage = [f"{catalog.title_of(code).capitalize()}." for code in worst_first]
-    outcome = JobOutcome(invalid=1)
-    signature = Signature(str(catalog.promise_of(codes[0])), codes[0], system)
+    impact = [f"{catalog.title_of(code).capitalize()}." for code in worst_first]
+    outcome = JobOutcome(failed=1)
+    signature = Signature(str(catalog.guarantee_of(codes[0])), codes[0], system)
     words = ZAB if system == "onethrone" else RAFT
-    outcome.failed(Failure(signature, "it broke", seed, 1.5, damage=damage, codes=worst_first, words=words))
+    outcome.add_failure(Failure(signature, "it broke", seed, 1.5, impact=impact, codes=worst_first, words=words))
     return outcome
 
 
@@ -86,7 +86,7 @@ def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     state = CampaignState(folder, plan, lambda _: None)
-    state.append("session", pid=1, length_s=9, **({"kinds": {}} | session))
+    state.append("session", pid=1, length_s=9, **({"fault_types": {}} | session))
     for number, (target, outcome) in enumerate(runs, 1):
         job = Job(f"h{number:05}", "hosts", "lab:3", target, 3, "all", number, system=plan.target(target).system)
         (folder / "runs" / job.id).mkdir(parents=True)
@@ -98,8 +98,8 @@ def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str
     return folder
 
 
-TWINS = tuple(
-    Target(name=name + ending, system=name, speedup=speedup, twin_of=name if speedup else None)
+WITH_FAST_VARIANTS = tuple(
+    Target(name=name + ending, system=name, speedup=speedup, fast_variant_of=name if speedup else None)
     for name in ("pysyncobj", "etcd")
     for ending, speedup in (("-fast", 5.0), ("", None))
 )
@@ -107,27 +107,27 @@ FORGETS = ("epoch-decreased", "vote-forgotten")
 LOSES = (*FORGETS, "double-vote", "epoch-reused", "two-leaders", "lost-write")
 
 
-def run_of_twin(target: str, *codes: str) -> tuple[str, JobOutcome]:
-    """A run of one of `TWINS` with 12 elections, in which most kinds of fault were drawn."""
+def run_of_target(target: str, *codes: str) -> tuple[str, JobOutcome]:
+    """A run of one of `WITH_FAST_VARIANTS` with 12 elections, in which most kinds of fault were drawn."""
     system = target.removesuffix("-fast")
-    outcome = failing(*codes, system=system) if codes else JobOutcome(valid=1)
+    outcome = failing(*codes, system=system) if codes else JobOutcome(passed=1)
     outcome.system = {"pysyncobj": "pysyncobj 0.3.14", "etcd": "etcd 3.4.23"}[system]
-    met = [kind for kind in default_kinds() if kind not in ("disk-slow", "cpu-throttle")]
-    outcome.coverage = Coverage({kind: {"leader": 1} for kind in met}, {"disk-slow": 1}, epochs=12)
+    effective = [fault_type for fault_type in default_fault_types() if fault_type not in ("disk-slow", "cpu-throttle")]
+    outcome.coverage = Coverage({fault_type: {"leader": 1} for fault_type in effective}, {"disk-slow": 1}, epochs=12)
     outcome.checked = dict.fromkeys(("unique-leader", "durability", "convergence", "availability", "no-crash"), 1)
     outcome.untried = {"epochs": 1, "stepping-down": 1}
     outcome.longest = LongestTimes(3.2, 1.0, 3.4, 1.1)
     return target, outcome
 
 
-def night_with_twins(folder: Path) -> Path:
+def campaign_with_fast_variants(folder: Path) -> Path:
     """pysyncobj 0.3.14 fails in 1 of 2 runs and 3 of 4 fast ones, with two smallest cases.  etcd holds."""
-    runs = [run_of_twin("pysyncobj-fast", *codes) for codes in (FORGETS, LOSES, (), FORGETS)]
-    runs += [run_of_twin("pysyncobj", *FORGETS), *map(run_of_twin, ("pysyncobj", "etcd", "etcd-fast"))]
+    runs = [run_of_target("pysyncobj-fast", *codes) for codes in (FORGETS, LOSES, (), FORGETS)]
+    runs += [run_of_target("pysyncobj", *FORGETS), *map(run_of_target, ("pysyncobj", "etcd", "etcd-fast"))]
     runs[0][1].failures[0].folder = "runs/h00001"
-    plan = msgspec.structs.replace(PLAN_OF_ONE, targets=TWINS)
+    plan = msgspec.structs.replace(PLAN_OF_ONE, targets=WITH_FAST_VARIANTS)
     untestable = msgspec.to_builtins(forecast.untestable(plan))
-    counted_campaign(folder, TWINS, *runs, untestable=untestable, kinds=forecast.kinds(plan))
+    counted_campaign(folder, WITH_FAST_VARIANTS, *runs, untestable=untestable, fault_types=forecast.fault_types(plan))
     kill = "kill (leader) for 0.5 s"
     cases = [_case(folder, "durability", 4 * [kill], 1), _case(folder, "epochs", [kill], 3)]
     with contextlib.closing(CampaignJournal(folder)) as journal:
@@ -136,10 +136,10 @@ def night_with_twins(folder: Path) -> Path:
     return folder
 
 
-def _case(campaign: Path, promise: str, faults: list[str], failures: int) -> Case:
-    folder = f"failures/g1/small/cases/{promise}"
+def _case(campaign: Path, guarantee: str, faults: list[str], failures: int) -> Case:
+    folder = f"failures/g1/small/cases/{guarantee}"
     case = Case(
-        promise, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{promise}.py", ["kill"]
+        guarantee, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{guarantee}.py", ["kill"]
     )
     (campaign / case.run).mkdir(parents=True)
     shutil.copy(RECORDED / "forgets-term.jsonl.gz", campaign / case.run / "history.jsonl.gz")
@@ -148,7 +148,7 @@ def _case(campaign: Path, promise: str, faults: list[str], failures: int) -> Cas
     return case
 
 
-def judged(state: CampaignState, job: Job, text: str = "", how: str = "complete", **printed: Any) -> JobOutcome:
+def finish_run(state: CampaignState, job: Job, text: str = "", how: str = "complete", **printed: Any) -> JobOutcome:
     """Judges and counts a run that left this history, and printed this."""
     folder = state.folder / "runs" / job.id
     run = folder / job.id / "20261201T210000Z"
@@ -158,7 +158,7 @@ def judged(state: CampaignState, job: Job, text: str = "", how: str = "complete"
     if text:
         (run / "history.jsonl").write_text(text)
         (run / "report.html").touch()
-    host_run.judge(state.folder, folder, how, "" if how == "complete" else "it ended early")
+    host_run.check_run(state.folder, folder, how, "" if how == "complete" else "it ended early")
     loaded = outcomes.load(folder)
     assert loaded is not None
     state.count(job, loaded)

@@ -9,29 +9,29 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import ModuleType
 
-from onethrone.nemesis.faults import BACKENDS, KINDS, kinds_in, register
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, fault_types_in, register
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "writing-a-fault.md"
-KIND, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+FAULT_TYPE_SOURCE, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
 
 
 @contextmanager
-def registered_kind(source: str = KIND) -> Iterator[str]:
+def registered_fault_type(source: str = FAULT_TYPE_SOURCE) -> Iterator[str]:
     """Register the kind of fault in this source for the duration of the block, and yield its name."""
     module, backends = ModuleType("written"), dict(BACKENDS)
     exec(compile(source, str(PAGE), "exec"), vars(module))
-    [kind] = kinds_in(module)
-    register(kind)
+    [fault_type] = fault_types_in(module)
+    register(fault_type)
     try:
-        yield kind.name
+        yield fault_type.name
     finally:
-        del KINDS[kind.name]
+        del FAULT_TYPES[fault_type.name]
         BACKENDS.clear()
         BACKENDS.update(backends)
 
 
-def checkout_with_the_kind(folder: Path) -> Path:
+def checkout_with_the_fault_type(folder: Path) -> Path:
     """Make a package `onethrone` in the folder, with the page's two changes.  Returns the folder, for PYTHONPATH."""
     package = folder / "onethrone"
     shutil.copytree(ROOT / "nemesis", package / "nemesis")
@@ -39,7 +39,7 @@ def checkout_with_the_kind(folder: Path) -> Path:
         if entry.name not in ("nemesis", "__pycache__"):
             (package / entry.name).symlink_to(entry)
     (folder / "pyproject.toml").symlink_to(ROOT / "pyproject.toml")
-    (package / "nemesis/kinds/no_route.py").write_text(KIND, encoding="utf-8")
+    (package / "nemesis/fault_types/no_route.py").write_text(FAULT_TYPE_SOURCE, encoding="utf-8")
     with (package / "nemesis/injector/actions.py").open("a", encoding="utf-8") as actions:
         actions.write(f"\n\n{ACTION}")
     return folder

@@ -28,21 +28,21 @@ def latest_run(results: Path) -> Path:
     return (results / "latest").resolve()
 
 
-def doubts(verdict: Verdict) -> list[Reason]:
+def uncertain_reasons(verdict: Verdict) -> list[Reason]:
     """Why a run is unknown, apart from a lack of CPU time, which any run on a busy machine may meet.
 
     If it is the controller that lacks the time, it reads the hosts' clocks too late to date their reports.
     """
-    return [reason for reason in verdict.unknown if reason.code not in ("starved", "clock-error")]
+    return [reason for reason in verdict.inconclusive if reason.code not in ("starved", "clock-error")]
 
 
-def assert_valid_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:
+def assert_passed_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:
     """The latest run is valid.  On a busy machine it may be unknown, but then for that reason alone."""
     output = result.stdout + result.stderr
     assert result.returncode in (0, 2), output
     verdict = check(latest_run(results))
     assert (result.returncode == 0) is (verdict.valid is True), output
-    assert not doubts(verdict), output
+    assert not uncertain_reasons(verdict), output
 
 
 def longest_stall_s(run: Path) -> float:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Self
 
-from tests.checker.lease_story import STEP_S, recorded_acts
+from tests.checker.lease_builder import STEP_S, recorded_work_reports
 
 CANDIDATES = ("n2", "n3", "n4")
 
@@ -51,31 +51,33 @@ class Script:
             state = {"role": "LEADING" if sid == 1 else "FOLLOWING", "established": sid == 1, "leader": 1}
             self.add(at_s, host, "state", state | {"sid": sid, "epoch": epoch, "phase": "broadcast"})
 
-    def acts(self, host: str, since_s: float, until_s: float | None = None, token: int | None = None) -> Self:
+    def works(self, host: str, since_s: float, until_s: float | None = None, token: int | None = None) -> Self:
         """Five acts a second, folded as a host folds them; by default to the end."""
-        recorded = recorded_acts(since_s, until_s or self.end_s)
+        recorded = recorded_work_reports(since_s, until_s or self.end_s)
         for at_s, folded in recorded:
             last = {"last": True} if until_s and at_s == recorded[-1][0] else {}
             self.add(at_s, host, "act", {"window_ns": round(STEP_S * 1e9), "token": token, **folded, **last})
         return self
 
     def fault(
-        self, kind: str, hosts: list[str], since_s: float, until_s: float, effect: dict[str, Any], **params: Any
+        self, fault_type: str, hosts: list[str], since_s: float, until_s: float, effect: dict[str, Any], **params: Any
     ) -> Self:
         self.faults += 1
         value = {"fault": f"f{self.faults}", "hosts": hosts, "targets": hosts, **params}
         value |= {"shape": "from-store", "grudge": effect["drops"]} if "drops" in effect else {}
         evidence = {"evidence": {host: {"rules": 1} for host in hosts}}
         for at_s, step in ((since_s, {"step": "start", "effects": [effect]}), (until_s, {"step": "stop"})):
-            self.add(at_s, "nemesis", kind, value | step, "invoke")
-            self.add(at_s + 0.01, "nemesis", kind, value | step | evidence, "ok")
+            self.add(at_s, "nemesis", fault_type, value | step, "invoke")
+            self.add(at_s + 0.01, "nemesis", fault_type, value | step | evidence, "ok")
         return self
 
-    def cut(
-        self, host: str, since_s: float, until_s: float, kind: str = "partition", peers: Sequence[str] = ()
+    def isolate(
+        self, host: str, since_s: float, until_s: float, fault_type: str = "partition", peers: Sequence[str] = ()
     ) -> Self:
         others = list(peers or self.stores or [other for other in CANDIDATES if other != host])
-        return self.fault(kind, [host], since_s, until_s, {"drops": {host: others} | {peer: [host] for peer in others}})
+        return self.fault(
+            fault_type, [host], since_s, until_s, {"drops": {host: others} | {peer: [host] for peer in others}}
+        )
 
     def slow_store(self, host: str, since_s: float, until_s: float, **params: Any) -> Self:
         return self.fault("slow-store", [host], since_s, until_s, {"degraded": {host: self.stores}}, **params)
@@ -100,38 +102,38 @@ class Script:
 
 def overlap(stores: int = 1) -> Script:
     """n2 is cut off at 20 s, n3 takes over at 30 s, and n2 acts until 55 s."""
-    return Script(stores=stores).acts("n2", 3, 55, 1).cut("n2", 20, 50).acts("n3", 30, token=2)
+    return Script(stores=stores).works("n2", 3, 55, 1).isolate("n2", 20, 50).works("n3", 30, token=2)
 
 
 def limit() -> Script:
     """n2 is paused from 20 s to 50 s, and then acts for 4 s."""
-    return Script().acts("n2", 3, 19.8).pause("n2", 20, 50).acts("n3", 30).acts("n2", 50.1, 54.1)
+    return Script().works("n2", 3, 19.8).pause("n2", 20, 50).works("n3", 30).works("n2", 50.1, 54.1)
 
 
 def valid(stores: int = 1) -> Script:
     return (
         Script(stores=stores)
-        .acts("n2", 3, 26, 1)
-        .cut("n2", 20, 50)
-        .acts("n3", 30, 60, 2)
+        .works("n2", 3, 26, 1)
+        .isolate("n2", 20, 50)
+        .works("n3", 30, 60, 2)
         .kill("n3", 60.1, 65)
-        .acts("n4", 70, token=3)
+        .works("n4", 70, token=3)
     )
 
 
-def no_takeover() -> Script:
-    return Script().acts("n2", 3, 20).kill("n2", 20.1, 25).acts("n3", 70)
+def failover_timeout() -> Script:
+    return Script().works("n2", 3, 20).kill("n2", 20.1, 25).works("n3", 70)
 
 
 def granted_twice() -> Script:
     """n3's place in the queue expires while it is cut off.  When n2 is killed, n3 and n4 both begin."""
-    script = Script().acts("n2", 3, 50, 1).cut("n3", 10, 25).pause("n4", 40, 41).kill("n2", 50.1, 55)
-    return script.acts("n4", 60, token=2).acts("n3", 60.1, token=2)
+    script = Script().works("n2", 3, 50, 1).isolate("n3", 10, 25).pause("n4", 40, 41).kill("n2", 50.1, 55)
+    return script.works("n4", 60, token=2).works("n3", 60.1, token=2)
 
 
 def without_store() -> Script:
-    return Script(stores=0).acts("n2", 3, 50).cut("n2", 20, 50).acts("n3", 24)
+    return Script(stores=0).works("n2", 3, 50).isolate("n2", 20, 50).works("n3", 24)
 
 
 def too_short() -> Script:
-    return Script().acts("n2", 3).cut("n2", 20, 22)
+    return Script().works("n2", 3).isolate("n2", 20, 22)

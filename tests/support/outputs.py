@@ -12,7 +12,8 @@ from onethrone.harness.cli.commands import main
 from onethrone.harness.serve.server import serving
 from tests.support.serving import get
 
-VALID = {"valid": True, "invalid": False, "unknown": "unknown"}
+VALID_BY_WORD = {"passed": True, "failed": False, "inconclusive": "unknown"}
+HEADLINE_BY_WORD = {"passed": "Valid", "failed": "Invalid", "inconclusive": "Unknown"}
 
 
 def command(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> tuple[object, str, str]:

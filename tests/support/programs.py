@@ -26,7 +26,7 @@ thingd = { upload = "builds/{version}/thingd" }
 leads = 'leader is {id} in epoch (?P<epoch>\d+)'
 follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
 
-[claims]
+[guarantees]
 unique-leader = "always"
 convergence = "60s"
 """

@@ -26,14 +26,14 @@ from onethrone.harness.systems.compose import knowledge
 from onethrone.harness.systems.lease import stores
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import grudges, targets
-from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
-from onethrone.nemesis.kinds.interface import PORT, Param, When
+from onethrone.nemesis.fault_types.interface import PORT, Param, When
+from onethrone.nemesis.faults import FAULT_TYPES, WHEN_BOUNDS
 from onethrone.nemesis.scenarios import SCENARIOS, Among
 from tests.support.paths import ROOT
 
 PAGES = {
     name: ROOT / f"docs/{name}.md"
-    for name in ("commands", "faults", "judging", "plans", "scenarios", "schedules", "systems")
+    for name in ("commands", "faults", "checking", "plans", "scenarios", "schedules", "systems")
 }
 WHEN_FIELDS = {
     "event": "the event",
@@ -52,7 +52,8 @@ def tables() -> dict[str, list[Row]]:
     return {
         "| command | purpose |": [(f"`{name}`", summary) for name, summary in commands._SUMMARIES.items()],
         "| kind | what goes wrong | needs | parameters |": [
-            (f"`{kind.name}`", kind.doc, kind.needs, _params(kind.params)) for _, kind in sorted(KINDS.items())
+            (f"`{fault_type.name}`", fault_type.doc, fault_type.needs, _params(fault_type.params))
+            for _, fault_type in sorted(FAULT_TYPES.items())
         ],
         "| target | which servers |": _first_lines(targets.TARGETS),
         "| shape | which links |": _first_lines(grudges.SHAPES),
@@ -63,7 +64,7 @@ def tables() -> dict[str, list[Row]]:
         "| scenario | what happens to a primary |": [
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
         ],
-        "| promise | statement | codes of its violations |": list(_promises()),
+        "| promise | statement | codes of its violations |": list(_guarantees()),
         "| system | oldest supported release | why |": [
             (system, f"{oldest.product} {oldest.version}", oldest.reason)
             for system, declared in oldest_releases_by_system().items()
@@ -112,12 +113,12 @@ def _first_lines(functions: Mapping[str, object]) -> list[Row]:
     return [(f"`{name}`", (inspect.getdoc(value) or "").splitlines()[0]) for name, value in functions.items()]
 
 
-def _promises() -> Iterator[Row]:
-    for module, promise in zip(catalog.MODULES, catalog.promises().values(), strict=True):
-        by_severity = itertools.groupby(promise.violation_types, lambda kind: kind.severity)
+def _guarantees() -> Iterator[Row]:
+    for module, guarantee in zip(catalog.MODULES, catalog.guarantees().values(), strict=True):
+        by_severity = itertools.groupby(guarantee.violation_types, lambda kind: kind.severity)
         codes = [f"{', '.join(f'`{kind.code}`' for kind in kinds)} ({severity})" for severity, kinds in by_severity]
-        link = f"[`{promise.name}`](../checker/{module.replace('.', '/')}.py)"
-        yield link, ZAB.fill(promise.statement) + (" Opt-in." if promise.opt_in else ""), "; ".join(codes)
+        link = f"[`{guarantee.name}`](../checker/{module.replace('.', '/')}.py)"
+        yield link, ZAB.fill(guarantee.statement) + (" Opt-in." if guarantee.opt_in else ""), "; ".join(codes)
 
 
 def _plan_tables() -> list[tuple[str, msgspec.Struct]]:

@@ -20,7 +20,7 @@ from onethrone.harness.series.child import ChildProcess
 
 def starved(verdict: Verdict) -> Verdict:
     """The verdict of the same run on a machine that was too busy for one of its promises."""
-    return replace(verdict, unknown=[Reason("starved", "n1 was starved", promise="convergence")])
+    return replace(verdict, inconclusive=[Reason("starved", "n1 was starved", guarantee="convergence")])
 
 
 def run_in_this_process(

@@ -5,6 +5,6 @@ from __future__ import annotations
 from onethrone.harness.results.shrink_file import Case
 
 
-def measured(promise: str, failures: int, runs: int) -> Case:
+def measured(guarantee: str, failures: int, runs: int) -> Case:
     """A case that broke the promise this often."""
-    return Case(promise, runs=runs, failures=failures)
+    return Case(guarantee, runs=runs, failures=failures)

@@ -17,7 +17,7 @@ KILL_AT_S = 4.0
 
 def killed_leader(*more: Fault) -> Schedule:
     """Ten seconds of three servers, in which the leader is killed."""
-    kill = Fault(id="f1", kind="kill", at_s=KILL_AT_S, for_s=1.0, targets="leader")
+    kill = Fault(id="f1", type="kill", at_s=KILL_AT_S, for_s=1.0, targets="leader")
     return Schedule(
         seed=7,
         servers=3,

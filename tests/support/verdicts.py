@@ -9,7 +9,7 @@ from onethrone.checker.verdict import Verdict
 def verdict_with(*violations: Violation, summary: str = "") -> Verdict:
     """A verdict with these violations; a valid one if there are none."""
     results = [
-        Result(promise, False, [violation for violation in violations if violation.promise == promise])
-        for promise in dict.fromkeys(violation.promise for violation in violations)
+        Result(guarantee, False, [violation for violation in violations if violation.guarantee == guarantee])
+        for guarantee in dict.fromkeys(violation.guarantee for violation in violations)
     ]
     return Verdict(not violations, summary or ("Invalid." if violations else "Valid."), [], results, [], {}, {})

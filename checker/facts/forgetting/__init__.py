@@ -1,4 +1,4 @@
-"""Separates the damage that a data fault did from the bugs of the system (docs/judging.md, "Data faults").
+"""Separates the damage that a data fault did from the bugs of the system (docs/checking.md, "Data faults").
 
 Consensus is safe because any two quorums share a server that remembers what it did in the first.  A server that forgot
 cannot be that server.  So a violation counts only if it is proved with the forgetful servers taken out.

@@ -104,7 +104,7 @@ def all_voters(table: Table) -> frozenset[str]:
 @derived
 def has_all_reports(table: Table) -> bool:
     """Whether no voter's events are missing, so that no election went unseen."""
-    return table.doubt(["absence"], all_voters(table), -FOREVER, FOREVER) is None
+    return table.uncertainty(["absence"], all_voters(table), -FOREVER, FOREVER) is None
 
 
 @derived

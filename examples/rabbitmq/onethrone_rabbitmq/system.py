@@ -26,8 +26,8 @@ from onethrone.systems import (
     Ensemble,
     EventLines,
     Features,
+    GuaranteeSpec,
     Profile,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     SystemSettings,
@@ -99,17 +99,17 @@ class RabbitMQ:
         return Profile(
             "rabbitmq-queues",
             (
-                PromiseClaim("convergence", "within", 2 * tick_s + 10, "2 * net_ticktime + 10 s"),
-                PromiseClaim(
+                GuaranteeSpec("convergence", "within", 2 * tick_s + 10, "2 * net_ticktime + 10 s"),
+                GuaranteeSpec(
                     "stepping-down", "reported", tick_s, why="a leader keeps leading until it sees a later term"
                 ),
-                PromiseClaim("evidence", "reported", why="a leader counts its voters, and does not name them"),
-                PromiseClaim(
+                GuaranteeSpec("evidence", "reported", why="a leader counts its voters, and does not name them"),
+                GuaranteeSpec(
                     "leader-history", "reported", why="its log does not say how long the voters' histories are"
                 ),
             ),
             # A server reports no queue before it has reached a peer, which it tries every 30 s.
-            Timing(detect_s=tick_s, typical_boot_s=BOOT_S, boot_bound_s=6 * BOOT_S),
+            Timing(detect_s=tick_s, typical_boot_s=BOOT_S, boot_deadline_s=6 * BOOT_S),
             reports_from="RabbitMQ's debug log, whose wording may differ in this release",
             words=Vocabulary.of(epoch="term", group="queue"),
             features=Features(many_leaders=True, groups_prepared=True, one_group={"queues": 1}),

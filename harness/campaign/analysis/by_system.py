@@ -29,7 +29,7 @@ from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
 from onethrone.harness.systems.notation import FILE
 
-_WORDS = ("invalid", "unknown", "expected", "valid")
+_WORDS = ("failed", "inconclusive", "expected", "passed")
 
 
 class Rate(NamedTuple):
@@ -57,10 +57,10 @@ def describe_rates(rates: Iterable[Rate]) -> str:
     return join_with_and([rate.phrase for rate in rates if rate.failed])
 
 
-class DamageRate(NamedTuple):
+class ImpactRate(NamedTuple):
     """How often a failure did one kind of damage."""
 
-    promise: str
+    guarantee: str
     code: str
     title: str
     """Such as "Committed values were lost"."""
@@ -81,7 +81,7 @@ class SystemFailure(NamedTuple):
     expected: bool
     groups: tuple[FailureGroup, ...]
     rates: tuple[Rate, ...]
-    damage: tuple[DamageRate, ...]
+    impact: tuple[ImpactRate, ...]
     """The worst first."""
     first: Failure
     worst: Failure
@@ -100,7 +100,7 @@ class SystemFailure(NamedTuple):
     @property
     def beginning(self) -> str:
         """The title of its first run's first violation."""
-        return _title(self.first.signature.promise, self.first.signature.code, self.first)
+        return _title(self.first.signature.guarantee, self.first.signature.code, self.first)
 
     @property
     def bug(self) -> str:
@@ -129,7 +129,7 @@ class SystemResult(NamedTuple):
     bug: str
     counts: RunCounts
     word: str
-    """"valid", "invalid", "unknown", or "expected": it failed, as the plan expects."""
+    """"passed", "failed", "inconclusive", or "expected": it failed, as the plan expects."""
     outcome: str
     """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
     untestable: Untestable
@@ -144,18 +144,18 @@ class SystemResult(NamedTuple):
     def rate(self) -> Rate:
         """Fast runs whose violation came back at the user's own settings have failed, too."""
         suspected = self.counts.suspected
-        failed = self.counts.invalid or (suspected.runs if suspected.came_back else 0)
+        failed = self.counts.failed or (suspected.runs if suspected.came_back else 0)
         return Rate(failed, self.counts.completed, self.speedup)
 
     @property
     def checked(self) -> str:
         """For a valid system, the promises that held; empty if that was not recorded."""
         runs, most = self.counts.checked, max(self.counts.checked.values(), default=0)
-        if self.word != "valid" or not most:
+        if self.word != "passed" or not most:
             return ""
         held = [
             name if runs[name] == most else f"{name} (tested in {runs[name]:,} of {most:,} runs)"
-            for name in dict.fromkeys([*catalog.promises(), *runs])
+            for name in dict.fromkeys([*catalog.guarantees(), *runs])
             if runs.get(name)
         ]
         return f"Held: {join_with_and(held)}."
@@ -173,7 +173,7 @@ class SystemResult(NamedTuple):
     @property
     def writes_unchecked(self) -> bool:
         """Whether it is valid although no run looked for lost writes."""
-        looked_at = {*self.counts.checked, *self.counts.unclaimed}
+        looked_at = {*self.counts.checked, *self.counts.unenforced}
         is_checked = self.checked_lease or self.counts.failover_cost or "durability" in looked_at
         return bool(self.checked) and not is_checked
 
@@ -188,15 +188,15 @@ def label(name: str, speedup: float) -> str:
     return name if speedup == 1 else f"{name}, fast (timeouts / {speedup:g})"
 
 
-def damage(failure: Failure) -> list[str]:
+def impact(failure: Failure) -> list[str]:
     """What a run broke, in sentences, worst first.  Without any, the title of its first violation."""
-    return failure.damage or [f"{_title(failure.signature.promise, failure.signature.code, failure)}."]
+    return failure.impact or [f"{_title(failure.signature.guarantee, failure.signature.code, failure)}."]
 
 
-def _title(promise: str, code: str, example: Failure) -> str:
+def _title(guarantee: str, code: str, example: Failure) -> str:
     """A type of violation, in the words of the system that had the `example`."""
     words = example.words
-    unknown = f"your promise {promise} was broken" if code.startswith(PREFIX) else f"the promise {promise} broke"
+    unknown = f"your promise {guarantee} was broken" if code.startswith(PREFIX) else f"the promise {guarantee} broke"
     own = {"epoch": words.epoch, "leader": words.leader, "leaders": words.leaders}
     own["an epoch"] = f"{'an' if words.epoch[0] in 'aeiou' else 'a'} {words.epoch}"
     title = re.sub(r"\b(an epoch|epoch|leaders?)\b", lambda word: own[word[0]], catalog.title_of(code)) or unknown
@@ -208,7 +208,7 @@ def speedups(plan: CampaignPlan) -> dict[str, float]:
     return {target.name: target.speedup or 1 for target in plan.targets}
 
 
-def twins(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
+def variant_groups(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
     """All targets, each together with its faster twins, which follow it."""
     originals = {target.name: target.original for target in plan.targets}
     same: dict[str, list[str]] = {}
@@ -225,7 +225,7 @@ def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
     }
     bugs = {target.name: target.ensemble.bug for target in plan.all_targets} | totals.planted
     labels = {}
-    for same in twins(plan, totals):
+    for same in variant_groups(plan, totals):
         versions = [totals.systems[target] for target in same if target in totals.systems]
         system, bug = max(versions, key=len, default=planned.get(same[0], same[0])), bugs.get(same[0])
         labels[same] = f"{system} with the planted bug {bug}" if bug else system
@@ -241,14 +241,14 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
     completed = {
         target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
     }
-    for same in twins(plan, totals):
+    for same in variant_groups(plan, totals):
         for groups in failures_among(split(totals.groups.values()), same):
             seen = {target: [(g, g.occurrences[target]) for g in groups if target in g.occurrences] for target in same}
             rows = [(completed[target], seen[target]) for target in same if seen[target]]
             rates = tuple(rate._replace(failed=min(rate.runs, _failed_runs(row))) for rate, row in rows)
             notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
-            name, harm = labels[same[0]], _damage_rates(rows, worst)
+            name, harm = labels[same[0]], _impact_rates(rows, worst)
             distinct.append(SystemFailure(same, name, same[0] in expected, groups, rates, harm, notable[0], worst))
     return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), badness(f.worst), -f.runs))
 
@@ -265,11 +265,11 @@ def _failed_runs(seen: _Seen) -> int:
     return runs.total()
 
 
-def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[DamageRate, ...]:
-    counted = [sum((_damage_counts(*each) for each in seen), Counter[tuple[str, str]]()) for _, seen in rows]
-    kinds = sorted(dict.fromkeys(kind for runs in counted for kind in runs), key=lambda k: catalog.damage_rank(*k))
+def _impact_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[ImpactRate, ...]:
+    counted = [sum((_impact_counts(*each) for each in seen), Counter[tuple[str, str]]()) for _, seen in rows]
+    kinds = sorted(dict.fromkeys(kind for runs in counted for kind in runs), key=lambda k: catalog.impact_rank(*k))
     return tuple(
-        DamageRate(
+        ImpactRate(
             *kind,
             _title(*kind, worst),
             tuple(rate._replace(failed=runs[kind]) for (rate, _), runs in zip(rows, counted, strict=True)),
@@ -278,13 +278,13 @@ def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[Damag
     )
 
 
-def _damage_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
+def _impact_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
     """The number of runs by promise and code."""
     signature = group.failure.signature
-    others = {(catalog.promise_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.damage.items()}
+    others = {(catalog.guarantee_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.impact.items()}
     if origin(group) != group.id:  # its runs need not all have its signature's code
         return Counter(others)
-    first = {(signature.promise, signature.code): seen.runs}
+    first = {(signature.guarantee, signature.code): seen.runs}
     return Counter({kind: n for kind, n in others.items() if kind[1] != signature.code} | first)
 
 
@@ -298,20 +298,20 @@ def results(
     for target, runs in counts(plan, totals).items():
         bug, expected = totals.planted.get(target, ""), target in expecting(plan)
         speedup = factors.get(target, 1)
-        if runs.invalid:
+        if runs.failed:
             its_failures = [failure for failure in distinct if target in failure.targets]
-            word = "expected" if expected else "invalid"
-            outcome = _describe_failures(its_failures, Rate(runs.invalid, runs.completed, speedup))
+            word = "expected" if expected else "failed"
+            outcome = _describe_failures(its_failures, Rate(runs.failed, runs.completed, speedup))
         elif runs.suspected.came_back:
-            word = "expected" if expected else "invalid"
+            word = "expected" if expected else "failed"
             outcome = "What these runs showed came back at your own settings."
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
-            word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
-        elif doubt := _doubt(runs, bool(bug) or expected, target in ours and canary_missed):
-            word, outcome = "unknown", doubt
+            word, outcome = "failed", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+        elif reason := _why_inconclusive(runs, bool(bug) or expected, target in ours and canary_missed):
+            word, outcome = "inconclusive", reason
         else:
-            word, outcome = "valid", "No promise was broken."
-        if runs.with_errors and word != "invalid":
+            word, outcome = "passed", "No promise was broken."
+        if runs.with_errors and word != "failed":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable())
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
@@ -321,26 +321,26 @@ def results(
 
 def _earned(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
     """A system earns its verdict over all its runs.  Only faults that the user chose need not cause a failover."""
-    twins = [other.counts for other in rows if other.name == row.name]
-    if row.word == "valid" and row.counts.without_change and not any(runs.with_change for runs in twins):
+    variants = [other.counts for other in rows if other.name == row.name]
+    if row.word == "passed" and row.counts.without_change and not any(runs.with_change for runs in variants):
         return row._replace(
-            word="unknown", outcome=f"In all runs of {row.name}, {NO_CHANGE.message}.", is_unearned=True
+            word="inconclusive", outcome=f"In all runs of {row.name}, {NO_CHANGE.message}.", is_unearned=True
         )
-    if row.word != "valid" or not row.counts.valid or any(runs.valid > runs.without_failover for runs in twins):
+    if row.word != "passed" or not row.counts.passed or any(runs.passed > runs.without_failover for runs in variants):
         return row
-    why = next(filter(None, (runs.why_no_failover for runs in twins)), "")
+    why = next(filter(None, (runs.why_no_failover for runs in variants)), "")
     fault_sets = [name for target in plan.targets if target.name == row.target for name in fault_sets_of(plan, target)]
     if why or any(plan.fault_sets.get(name) == () for name in fault_sets):
         outcome = f"In all runs of {row.name}, {why or 'no failover was judged; give the campaign more time'}."
-        return row._replace(word="unknown", outcome=outcome, is_unearned=True)
+        return row._replace(word="inconclusive", outcome=outcome, is_unearned=True)
     return row._replace(outcome=f"{row.outcome} No failover was tested.", lacks_failover=True)
 
 
 def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:
-    def worst_of_twins(row: SystemResult) -> int:
+    def worst_of_variants(row: SystemResult) -> int:
         return min(_WORDS.index(other.word) for other in rows if other.name == row.name)
 
-    return sorted(rows, key=lambda row: (worst_of_twins(row), order.index(row.name), row.speedup))
+    return sorted(rows, key=lambda row: (worst_of_variants(row), order.index(row.name), row.speedup))
 
 
 def expecting(plan: CampaignPlan) -> frozenset[str]:
@@ -354,12 +354,12 @@ def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunCounts]:
     return {name: totals.of(name) for name in dict.fromkeys(targets)}
 
 
-def worst_damage(of_system: Sequence[SystemFailure], speedup: float | None = None) -> tuple[str, int]:
+def worst_impact(of_system: Sequence[SystemFailure], speedup: float | None = None) -> tuple[str, int]:
     """The title of the worst damage, and its runs in all these failures; at one speed, or at all."""
     rates = [
         (each, rate.failed)
         for failure in of_system
-        for each in failure.damage
+        for each in failure.impact
         for rate in each.rates
         if rate.failed and speedup in (None, rate.speedup)
     ]
@@ -372,7 +372,7 @@ def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
     here = [failure for failure in its_failures if any(_is_of(rate, row) for rate in failure.rates)]
     if not here:  # there are more groups than `GROUPS_MAX`
         return "It broke a promise."
-    title, runs = worst_damage(here, row.speedup)
+    title, runs = worst_impact(here, row.speedup)
     often = "" if row.runs == 1 else f" in {quantity(runs, 'run')}"
     others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
     return f"{title}{often}.{others}"
@@ -382,13 +382,13 @@ def _is_of(rate: Rate, row: Rate) -> bool:
     return bool(rate.failed) and rate.speedup == row.speedup
 
 
-def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
+def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
     """Why a system that broke no promise is not valid; empty if it is."""
     if not runs.completed:
         return "No run was completed."
-    if runs.unknown:
+    if runs.inconclusive:
         harness = f" The harness failed in {runs.harness}." if runs.harness else ""
-        return f"{quantity(runs.unknown, 'run')} showed too little to tell.{harness}"
+        return f"{quantity(runs.inconclusive, 'run')} showed too little to tell.{harness}"
     if runs.suspected.runs and not runs.suspected.repeated:
         return "A violation has yet to be repeated at your own settings."
     if should_fail:
@@ -407,4 +407,4 @@ def _worst_code(failure: Failure) -> str:
 def badness(failure: Failure) -> tuple[int, int]:
     """A sort key: the worst first."""
     code = _worst_code(failure)
-    return catalog.damage_rank(catalog.promise_of(code) or failure.signature.promise, code)
+    return catalog.impact_rank(catalog.guarantee_of(code) or failure.signature.guarantee, code)

@@ -20,7 +20,7 @@ from onethrone.checker.history import HistoryError, read
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness.campaign.analysis import by_system
-from onethrone.harness.campaign.analysis.by_system import DamageRate, Rate, SystemFailure
+from onethrone.harness.campaign.analysis.by_system import ImpactRate, Rate, SystemFailure
 from onethrone.harness.campaign.analysis.totals import Case, FailureGroup, FollowUp, Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.common import files
@@ -28,8 +28,8 @@ from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.pytest_file import runs_needed
 from onethrone.harness.report import next_steps as steps
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
-from onethrone.harness.report.story import NO_STORY, Story, story_of
 from onethrone.harness.results.folder import FAILURES, resolve
 from onethrone.harness.results.verdict_file import recheck
 
@@ -65,14 +65,14 @@ class SmallestCase(NamedTuple):
     def __str__(self) -> str:
         faults = f" ({'; '.join(self.case.faults)})" if self.case.faults else ""
         often = f" It failed in {self.rate}." if self.rate.runs else ""
-        return f"The smallest case of {self.case.promise}: {self.extent}{faults}.{often}"
+        return f"The smallest case of {self.case.guarantee}: {self.extent}{faults}.{often}"
 
 
-class BrokenPromise(NamedTuple):
+class ViolatedGuarantee(NamedTuple):
     """One promise that a failure broke."""
 
     name: str
-    damage: list[DamageRate]
+    impact: list[ImpactRate]
     """Empty if only the runs of a search broke it."""
     smallest: SmallestCase | None
 
@@ -83,20 +83,20 @@ class Example(NamedTuple):
     title: str
     """Which run it is."""
     folder: str
-    damage: list[str]
+    impact: list[str]
     why: str
     """The cause in one sentence."""
-    story: str
+    explanation: str
 
     def __str__(self) -> str:
-        return " ".join(filter(None, [f"{self.title}:", *self.damage, self.why]))
+        return " ".join(filter(None, [f"{self.title}:", *self.impact, self.why]))
 
 
 class FailureDetails(NamedTuple):
     """A failure, for a reader.  Folders are relative to the campaign, and empty if the run was not kept."""
 
     failure: SystemFailure
-    promises: list[BrokenPromise]
+    guarantees: list[ViolatedGuarantee]
     """The worst first."""
     example: Example
     first: str
@@ -112,7 +112,7 @@ class FailureDetails(NamedTuple):
 
     @property
     def cases(self) -> list[SmallestCase]:
-        return [promise.smallest for promise in self.promises if promise.smallest]
+        return [guarantee.smallest for guarantee in self.guarantees if guarantee.smallest]
 
     @property
     def fewest(self) -> SmallestCase | None:
@@ -127,18 +127,18 @@ class FailureDetails(NamedTuple):
         ]
         follow_up = f"{self.replay} {self.shrink}".strip()
         known = self.finding.sentence if self.finding else ""
-        return list(filter(None, [*map(str, self.failure.damage), *cases, follow_up, str(self.example), known]))
+        return list(filter(None, [*map(str, self.failure.impact), *cases, follow_up, str(self.example), known]))
 
 
 class _Reading(NamedTuple):
     """What a run's own history says."""
 
-    story: Story = NO_STORY
-    damage: tuple[str, ...] = ()
+    explanation: Explanation = NO_EXPLANATION
+    impact: tuple[str, ...] = ()
     finding: KnownFinding | None = None
     fix: str = ""
     steps: tuple[NextStep, ...] = ()
-    broken: frozenset[str] = frozenset()
+    violated: frozenset[str] = frozenset()
 
 
 def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[FailureDetails]:
@@ -154,8 +154,8 @@ def _details(
     campaign: Path, totals: Totals, failure: SystemFailure, speedups: Mapping[str, float], read_runs: bool
 ) -> FailureDetails:
     groups = failure.own_groups
-    promises = _promises(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
-    cases = [promise.smallest for promise in promises if promise.smallest]
+    guarantees = _guarantees(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
+    cases = [guarantee.smallest for guarantee in guarantees if guarantee.smallest]
     shown = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)  # as `failure_names`
     shrinks = {group.id: group.follow_ups["shrink"] for group in groups if "shrink" in group.follow_ups}
     best = min(shrinks.values(), key=lambda each: (not each["ok"], each.get("status") == "covered"), default={})
@@ -164,9 +164,9 @@ def _details(
     name = campaign / FAILURES / failure.id if groups and (shown or worst == first) else None
     is_split = any(group != totals.group(group.id) for group in failure.groups)
     of_worst = _read(campaign, worst, read_runs, None if shown else name)
-    if is_split and not of_worst.broken <= {each.name for each in promises}:  # it may resemble another card's bug
+    if is_split and not of_worst.violated <= {each.name for each in guarantees}:  # it may resemble another card's bug
         of_worst = of_worst._replace(finding=None, fix="")
-    of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.promise) if shown else _Reading()
+    of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.guarantee) if shown else _Reading()
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
     if shown and shrink.get("complete") is False:
         resume = ["onethrone", "campaign", "--resume", str(campaign), "--for", "1h"]
@@ -176,7 +176,7 @@ def _details(
     saved = (kept(campaign, folder) for group in groups for folder in group.folders)
     return FailureDetails(
         failure,
-        promises,
+        guarantees,
         _of_case(shown.case, of_case) if shown else _of_worst(failure, worst, of_worst),
         first,
         worst if worst != first else "",
@@ -210,30 +210,32 @@ def _smallness(each: SmallestCase) -> tuple[int, int, int]:
     return each.size, each.case.servers, each.test_runs
 
 
-def _promises(failure: SystemFailure, cases: list[SmallestCase]) -> list[BrokenPromise]:
-    names = [damage.promise for damage in failure.damage] + sorted({c.case.promise for c in cases}, key=catalog.rank)
+def _guarantees(failure: SystemFailure, cases: list[SmallestCase]) -> list[ViolatedGuarantee]:
+    names = [impact.guarantee for impact in failure.impact] + sorted(
+        {c.case.guarantee for c in cases}, key=catalog.rank
+    )
     return [
-        BrokenPromise(
+        ViolatedGuarantee(
             name,
-            [damage for damage in failure.damage if damage.promise == name],
-            min((each for each in cases if each.case.promise == name), key=_smallness, default=None),
+            [impact for impact in failure.impact if impact.guarantee == name],
+            min((each for each in cases if each.case.guarantee == name), key=_smallness, default=None),
         )
         for name in dict.fromkeys(names)
     ]
 
 
 def _of_case(case: Case, reading: _Reading) -> Example:
-    why, *story = case.explanation or [""]
-    if reading.story.lines:
-        why, story = reading.story.why, [line.text for line in reading.story.lines]
-    damage = list(reading.damage or filter(None, [case.damage]))
-    return Example(f"A run of the smallest case of {case.promise}", case.run, damage, why, " ".join(story))
+    why, *explanation = case.explanation or [""]
+    if reading.explanation.lines:
+        why, explanation = reading.explanation.why, [line.text for line in reading.explanation.lines]
+    impact = list(reading.impact or filter(None, [case.impact]))
+    return Example(f"A run of the smallest case of {case.guarantee}", case.run, impact, why, " ".join(explanation))
 
 
 def _of_worst(failure: SystemFailure, folder: str, reading: _Reading) -> Example:
     title = f"The {'run' if failure.runs == 1 else 'worst run'}, with seed {failure.worst.seed}"
-    story = " ".join(line.text for line in reading.story.lines)
-    return Example(title, folder, by_system.damage(failure.worst), reading.story.why, story)
+    explanation = " ".join(line.text for line in reading.explanation.lines)
+    return Example(title, folder, by_system.impact(failure.worst), reading.explanation.why, explanation)
 
 
 def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> Iterator[NextStep]:
@@ -246,7 +248,7 @@ def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> 
         own = (path for path in sorted(test.parent.parent.glob("*.toml")) if path.name != "plan.toml")
         command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
-    yield NextStep(f"Run the test of {quickest.case.promise}", shlex.join(["pytest", str(test)]))
+    yield NextStep(f"Run the test of {quickest.case.guarantee}", shlex.join(["pytest", str(test)]))
 
 
 def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFinding]:
@@ -263,23 +265,23 @@ def kept(campaign: Path, folder: str) -> str:
     return folder if files.below(campaign, folder) else ""
 
 
-def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None, promise: str = "") -> _Reading:
-    """`name` is what commands may call the run, and `promise` the one whose damage and story to tell."""
+def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None, guarantee: str = "") -> _Reading:
+    """`name` is what commands may call the run, and `guarantee` the one whose damage and story to tell."""
     run = campaign / folder
     if not (folder and read_run):
         return _Reading(steps=(NextStep("Run it again", rerun_command(run)),) if folder else ())
     try:
         verdict, timeline = recheck(run), Timeline.of(read(run))
-        story = story_of(read(run), verdict, promise or None, steps.is_shrunk(run)) or NO_STORY
+        explanation = explanation_of(read(run), verdict, guarantee or None, steps.is_shrunk(run)) or NO_EXPLANATION
     except (HistoryError, InvalidValue):
         return _Reading()
     return _Reading(
-        story,
-        tuple(each.text for each in verdict.damage if verdict.worst_first[each.violation - 1].promise == promise),
+        explanation,
+        tuple(each.text for each in verdict.impact if verdict.worst_first[each.violation - 1].guarantee == guarantee),
         steps.known_finding(verdict, timeline),
         steps.release_with_fix(verdict, timeline),
         tuple(steps.next_steps(run, verdict, timeline, name)),
-        frozenset(verdict.broken),
+        frozenset(verdict.violated),
     )
 
 
@@ -302,8 +304,8 @@ def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
 
 def _describe_search(shrink: dict[str, Any], cases: list[SmallestCase]) -> str:
     """Its figures are those of one promise, which need not have the smallest case."""
-    promise = "" if [each.case.promise for each in cases] == [shrink.get("promise")] else shrink.get("promise")
-    return f"The search was for {promise}. {_describe_shrink(shrink)}" if promise else _describe_shrink(shrink)
+    guarantee = "" if [each.case.guarantee for each in cases] == [shrink.get("guarantee")] else shrink.get("guarantee")
+    return f"The search was for {guarantee}. {_describe_shrink(shrink)}" if guarantee else _describe_shrink(shrink)
 
 
 def _describe_shrink(shrink: dict[str, Any]) -> str:

@@ -75,7 +75,7 @@ def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailu
     lines = [f"this campaign has {problem}; give one of these:"]
     for failure in failures[:LISTED_MAX]:
         handle = f"{FAILURES}/{failure.id}" if failure.id else failure.first.folder
-        lines.append(f"  {shlex.quote(str(campaign / handle))}  {failure.name}: {failure.damage[0]}")
+        lines.append(f"  {shlex.quote(str(campaign / handle))}  {failure.name}: {failure.impact[0]}")
     if len(failures) > LISTED_MAX:
         lines.append(f"  and {len(failures) - LISTED_MAX} more, in {campaign / 'report.html'}")
     return UsageError("\n".join(lines), where=str(campaign))

@@ -32,7 +32,7 @@ REPORTED_ERRORS_MAX = 200
 PERIODS_MAX = 1000
 SUMMARY_MAX = 400
 """Maximum number of characters of a run's summary in its row."""
-VERDICTS = ("invalid", "unknown", "unconfirmed", "valid", "aborted")
+VERDICTS = ("failed", "inconclusive", "unconfirmed", "passed", "aborted")
 
 
 class HostRunRow(msgspec.Struct):
@@ -41,7 +41,7 @@ class HostRunRow(msgspec.Struct):
     job: Job
     at: UnixTime
     word: str
-    """valid, invalid, unknown or aborted; or repeated: it was lost, and its repeat counts."""
+    """passed, failed, inconclusive or aborted; or repeated: it was lost, and its repeat counts."""
     seconds: Measure
     epochs: Amount
     faults: Amount
@@ -113,7 +113,7 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
     by_system: list[SystemSum] = []
     rows: list[HostRunRow] = []
     rows_left_out: Amount = 0
-    unknowns: list[RunProblem] = []
+    inconclusive_runs: list[RunProblem] = []
     harness: list[RunProblem] = []
     """The first ones, without those that their repeat has replaced."""
     reported_errors: dict[str, ReportedErrorStats] = {}
@@ -162,7 +162,7 @@ def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
         row.folder = if_kept(row.folder)
     for error in aggregate.reported_errors.values():
         error.run = if_kept(error.run)
-    for problem in (*aggregate.unknowns, *aggregate.harness):
+    for problem in (*aggregate.inconclusive_runs, *aggregate.harness):
         problem.folder, problem.log = if_kept(problem.folder), if_kept(problem.log)
 
 
@@ -179,13 +179,13 @@ def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at:
 
 
 def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
-    unknowns = [] if job.canary else outcome.unknowns
+    inconclusive_runs = [] if job.canary else outcome.inconclusive_runs
     failures = outcome.harness
     if counts.harness and not failures:
         failures = [
             JobProblem(counts.repeat or counts.given_up or "its outcome cannot be read", job.seed, f"runs/{job.id}")
         ]
-    for problems, new in ((aggregate.unknowns, unknowns), (aggregate.harness, failures)):
+    for problems, new in ((aggregate.inconclusive_runs, inconclusive_runs), (aggregate.harness, failures)):
         problems += [
             RunProblem(job.id, job.target, p.why, p.seed, p.folder, p.log, at)
             for p in new[: PROBLEMS_MAX - len(problems)]
@@ -219,7 +219,7 @@ def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobO
 
 def _withdraw(aggregate: OutcomeSum, name: str) -> None:
     """Remove a run that was repeated from the lists of problems."""
-    aggregate.unknowns = [problem for problem in aggregate.unknowns if problem.id != name]
+    aggregate.inconclusive_runs = [problem for problem in aggregate.inconclusive_runs if problem.id != name]
     aggregate.harness = [problem for problem in aggregate.harness if problem.id != name]
     for row in aggregate.rows:
         if row.job.id == name:

@@ -33,7 +33,7 @@ Program = tuple[str, str]
 """A system and its planted bug, in any release.  A system file counts by its name, wherever it is."""
 
 
-class Night(NamedTuple):
+class SavedCampaign(NamedTuple):
     """A campaign, as far as its plan and its journal go."""
 
     folder: Path
@@ -41,16 +41,16 @@ class Night(NamedTuple):
     totals: Totals
 
     @property
-    def judged(self) -> list[plans.Target]:
+    def checked_targets(self) -> list[plans.Target]:
         """The targets that had a run with a verdict."""
         counts = ((target, self.totals.of(target.name)) for target in self.plan.all_targets)
-        return [target for target, runs in counts if runs.valid or runs.invalid]
+        return [target for target, runs in counts if runs.passed or runs.failed]
 
 
 class Changes(NamedTuple):
     """The failures of the systems that a campaign and its predecessor both tested."""
 
-    earlier: Night
+    earlier: SavedCampaign
     new: list[SystemFailure]
     still_there: list[SystemFailure]
     gone: list[SystemFailure]
@@ -61,7 +61,7 @@ class Changes(NamedTuple):
         parts = [
             _count(self.new, "new", [failure.id for failure in self.new]) or "no new failure",
             _count(self.still_there, "still there", [failure.id for failure in self.still_there]),
-            _count(self.gone, "gone", [failure.damage[0].code for failure in self.gone]),
+            _count(self.gone, "gone", [failure.impact[0].code for failure in self.gone]),
             _count(self.not_run, "not tested again", []),
         ]
         started = datetime.fromtimestamp(self.earlier.totals.started_at, UTC)
@@ -78,22 +78,22 @@ def program_of(target: plans.Target) -> Program:
     return PurePath(target.system_name).name, target.ensemble.bug
 
 
-def read(folder: Path) -> Night:
+def read(folder: Path) -> SavedCampaign:
     """Raises UsageError."""
-    return Night(folder, plans.read(folder / plans.PLAN), read_totals(folder))
+    return SavedCampaign(folder, plans.read(folder / plans.PLAN), read_totals(folder))
 
 
-def latest(results: Path) -> Night | None:
+def latest(results: Path) -> SavedCampaign | None:
     """The latest campaign in `results` that has ended, can be read, and judged a run."""
     return next(_ended(_folders(results)), None)
 
 
-def predecessor(night: Night) -> Night | None:
+def predecessor(campaign: SavedCampaign) -> SavedCampaign | None:
     """See rule 2."""
-    folder = night.folder.resolve()
+    folder = campaign.folder.resolve()
     folders = _folders(folder.parent.parent) if folder.match(_STAMP) else []
     earlier = [other for other in folders if other.name < folder.name]
-    return next(_ended(earlier, {program_of(target) for target in night.plan.targets}), None)
+    return next(_ended(earlier, {program_of(target) for target in campaign.plan.targets}), None)
 
 
 def _folders(results: Path) -> list[Path]:
@@ -104,7 +104,7 @@ def _folders(results: Path) -> list[Path]:
     return []
 
 
-def _ended(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[Night]:
+def _ended(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[SavedCampaign]:
     """Those that judged a run of one of the `programs`, or of any if none is given."""
 
     def has_wanted(targets: Collection[plans.Target]) -> bool:
@@ -113,24 +113,24 @@ def _ended(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[
     for folder in folders[:TRIED_MAX]:
         try:
             plan = plans.read(folder / plans.PLAN)
-            night = Night(folder, plan, read_totals(folder)) if has_wanted(plan.targets) else None
+            campaign = SavedCampaign(folder, plan, read_totals(folder)) if has_wanted(plan.targets) else None
         except UsageError:
             continue
-        if night and night.totals.stop_reason is not None and has_wanted(night.judged):
-            yield night
+        if campaign and campaign.totals.stop_reason is not None and has_wanted(campaign.checked_targets):
+            yield campaign
 
 
-def changes(night: Night) -> Changes | None:
+def changes(campaign: SavedCampaign) -> Changes | None:
     """What changed since the predecessor; None if there is none, or if no system had a verdict in both."""
-    if (earlier := predecessor(night)) is None:
+    if (earlier := predecessor(campaign)) is None:
         return None
-    uses = (Counter(program_of(t) for t in each.plan.all_targets if not t.is_fast) for each in (earlier, night))
+    uses = (Counter(program_of(t) for t in each.plan.all_targets if not t.is_fast) for each in (earlier, campaign))
     ambiguous = {program for counts in uses for program, count in counts.items() if count > 1}
-    before, now = _by_system(earlier, ambiguous), _by_system(night, ambiguous)
+    before, now = _by_system(earlier, ambiguous), _by_system(campaign, ambiguous)
     shared, result = [system for system in now if system in before], Changes(earlier, [], [], [], [])
     for system in shared:
         (_, old), (speeds, current) = before[system], now[system]
-        old_codes, current_codes = ({damage.code for each in side for damage in each.damage} for side in (old, current))
+        old_codes, current_codes = ({impact.code for each in side for impact in each.impact} for side in (old, current))
         for failure in current:
             (result.still_there if _known_by(failure) <= old_codes else result.new).append(failure)
         for failure in (failure for failure in old if not _known_by(failure) & current_codes):
@@ -140,12 +140,12 @@ def changes(night: Night) -> Changes | None:
 
 
 def _by_system(
-    night: Night, ambiguous: Collection[Program]
+    campaign: SavedCampaign, ambiguous: Collection[Program]
 ) -> dict[tuple[Program, str], tuple[set[bool], list[SystemFailure]]]:
     """Whether each system's runs were fast, and its failures.  Names tell apart the targets of one program."""
-    failures = [failure for failure in by_system.failures(night.plan, night.totals) if not failure.expected]
+    failures = [failure for failure in by_system.failures(campaign.plan, campaign.totals) if not failure.expected]
     systems: dict[tuple[Program, str], tuple[set[bool], list[SystemFailure]]] = {}
-    for target in night.judged:
+    for target in campaign.checked_targets:
         key = program_of(target), target.original if program_of(target) in ambiguous else ""
         speeds, _ = systems.setdefault(key, (set(), [each for each in failures if target.name in each.targets]))
         speeds.add(target.is_fast)
@@ -153,4 +153,4 @@ def _by_system(
 
 
 def _known_by(failure: SystemFailure) -> set[str]:
-    return {max(failure.groups, key=lambda group: group.runs).failure.signature.code, failure.damage[0].code}
+    return {max(failure.groups, key=lambda group: group.runs).failure.signature.code, failure.impact[0].code}

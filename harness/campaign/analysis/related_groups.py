@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from onethrone.checker import catalog
 from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, Occurrences
 from onethrone.harness.campaign.jobs.outcome import Failure
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 
 
 def failures_among(groups: Iterable[FailureGroup], targets: Collection[str]) -> Iterator[tuple[FailureGroup, ...]]:
@@ -58,14 +58,14 @@ def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
     parts: list[FailureGroup] = []
     for group in groups:
         searches = [other for other in groups if not other.occurrences.keys().isdisjoint(group.occurrences)]
-        own = _needed_effects(group.failure.signature.promise, searches)
-        broken = {catalog.promise_of(code) for seen in group.occurrences.values() for code in seen.damage}
+        own = _needed_effects(group.failure.signature.guarantee, searches)
+        violated = {catalog.guarantee_of(code) for seen in group.occurrences.values() for code in seen.impact}
         apart: dict[frozenset[str], set[str]] = {}
-        for promise in sorted(filter(None, broken)):
-            if _are_apart(own, effects := _needed_effects(promise, searches)):
+        for guarantee in sorted(filter(None, violated)):
+            if _are_apart(own, effects := _needed_effects(guarantee, searches)):
                 alike = next((each for each in apart if not _are_apart(each, effects)), effects)
-                apart.setdefault(alike, set()).add(promise)
-        rests.append(_only(group, {None, *catalog.promises()}.difference(*apart.values())) if apart else group)
+                apart.setdefault(alike, set()).add(guarantee)
+        rests.append(_only(group, {None, *catalog.guarantees()}.difference(*apart.values())) if apart else group)
         parts += filter(None, map(partial(_part, group), apart.values(), ascii_lowercase[1:]))
     return [*rests, *parts]
 
@@ -87,11 +87,11 @@ def _code(group: FailureGroup) -> str:
 
 def _runs_by_code(group: FailureGroup, targets: Collection[str]) -> Counter[str]:
     own = (seen for target, seen in group.occurrences.items() if target in targets)
-    return sum((Counter(seen.damage | {_code(group): seen.runs}) for seen in own), Counter[str]())
+    return sum((Counter(seen.impact | {_code(group): seen.runs}) for seen in own), Counter[str]())
 
 
 def _differ(one: FailureGroup, other: FailureGroup) -> bool:
-    first, second = one.failure.signature.promise, other.failure.signature.promise
+    first, second = one.failure.signature.guarantee, other.failure.signature.guarantee
     return first != second and _are_apart(_needed_effects(first, [one, other]), _needed_effects(second, [other, one]))
 
 
@@ -99,51 +99,55 @@ def _are_apart(one: frozenset[str], other: frozenset[str]) -> bool:
     return bool(one - other and other - one)
 
 
-def _needed_effects(promise: str, groups: Iterable[FailureGroup]) -> frozenset[str]:
+def _needed_effects(guarantee: str, groups: Iterable[FailureGroup]) -> frozenset[str]:
     """The effects in the smallest case of a promise, from the first of these groups whose search has one."""
     for searched in groups:
         search = msgspec.convert(searched.follow_ups.get("shrink", {"ok": False}), FollowUp)
         for case in search.cases if search.complete or not search.status else ():
-            if case.promise == promise:
-                effects = (KINDS[kind].effect for kind in case.kinds if kind in KINDS)
+            if case.guarantee == guarantee:
+                effects = (
+                    FAULT_TYPES[fault_type].effect for fault_type in case.fault_types if fault_type in FAULT_TYPES
+                )
                 return frozenset("drops" if each == "degraded" else each for each in effects)  # either can cut a link
     return frozenset()
 
 
-def _only(group: FailureGroup, promises: Collection[str | None]) -> FailureGroup:
+def _only(group: FailureGroup, guarantees: Collection[str | None]) -> FailureGroup:
     """A copy that has only the damage and the smallest cases of these promises.  None stands for custom ones."""
 
     def reduced(failure: Failure) -> Failure:
         kept = [
-            each for each in zip(failure.damage, failure.codes, strict=False) if catalog.promise_of(each[1]) in promises
+            each
+            for each in zip(failure.impact, failure.codes, strict=False)
+            if catalog.guarantee_of(each[1]) in guarantees
         ]
-        return replace(failure, damage=[text for text, _ in kept], codes=[code for _, code in kept])
+        return replace(failure, impact=[text for text, _ in kept], codes=[code for _, code in kept])
 
     occurrences = {
         target: Occurrences(
             seen.runs,
             [reduced(failure) for failure in seen.notable],
-            {code: runs for code, runs in seen.damage.items() if catalog.promise_of(code) in promises},
+            {code: runs for code, runs in seen.impact.items() if catalog.guarantee_of(code) in guarantees},
         )
         for target, seen in group.occurrences.items()
     }
     follow_ups = dict(group.follow_ups)
     if search := follow_ups.get("shrink"):
-        built_in = {name: name for name in catalog.promises()}
-        cases = [case for case in search.get("cases", ()) if built_in.get(case["promise"]) in promises]
+        built_in = {name: name for name in catalog.guarantees()}
+        cases = [case for case in search.get("cases", ()) if built_in.get(case["guarantee"]) in guarantees]
         follow_ups["shrink"] = search | {"cases": cases}
     return replace(group, failure=reduced(group.failure), occurrences=occurrences, follow_ups=follow_ups)
 
 
-def _part(group: FailureGroup, promises: Collection[str], letter: str) -> FailureGroup | None:
+def _part(group: FailureGroup, guarantees: Collection[str], letter: str) -> FailureGroup | None:
     """The group that the violations of these promises form; None if no run of theirs was noted."""
-    part, occurrences = _only(group, promises), {}
-    codes = sum((Counter(seen.damage) for seen in part.occurrences.values()), Counter[str]())
+    part, occurrences = _only(group, guarantees), {}
+    codes = sum((Counter(seen.impact) for seen in part.occurrences.values()), Counter[str]())
     code = codes.most_common(1)[0][0]
-    signature = replace(group.failure.signature, promise=catalog.promise_of(code), code=code)
+    signature = replace(group.failure.signature, guarantee=catalog.guarantee_of(code), code=code)
     for target, seen in part.occurrences.items():
         if notable := [replace(failure, signature=signature) for failure in seen.notable if failure.codes]:
-            occurrences[target] = Occurrences(max(seen.damage.values(), default=len(notable)), notable, seen.damage)
+            occurrences[target] = Occurrences(max(seen.impact.values(), default=len(notable)), notable, seen.impact)
     if not occurrences:
         return None
     first, runs = next(iter(occurrences.values())).notable[0], sum(seen.runs for seen in occurrences.values())

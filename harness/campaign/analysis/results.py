@@ -48,7 +48,7 @@ class CampaignResults:
     @cached_property
     def changes(self) -> previous.Changes | None:
         """What changed since the last campaign on the same system, if there is one."""
-        return previous.changes(previous.Night(self.folder, self.plan, self.totals))
+        return previous.changes(previous.SavedCampaign(self.folder, self.plan, self.totals))
 
     @cached_property
     def reached(self) -> dict[str, Coverage]:
@@ -70,7 +70,7 @@ class CampaignResults:
     @cached_property
     def known_errors(self) -> dict[str, KnownFinding]:
         """By target: the known bug that its servers' errors resemble.  Only for targets that broke no promise."""
-        targets = {each.target for each in self.verdict.systems if each.counts.with_errors and not each.counts.invalid}
+        targets = {each.target for each in self.verdict.systems if each.counts.with_errors and not each.counts.failed}
         errors = self.outcomes.reported_errors.values() if targets else ()
         runs = {error.run: error.target for error in errors if error.target in targets}
         return failure_details.known_findings(self.folder, runs)

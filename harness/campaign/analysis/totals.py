@@ -89,7 +89,7 @@ class KeptRun(NamedTuple):
 
 def shelf_of(job: Job, runs: RunCounts) -> Shelf:
     """The shelf of a run on hosts."""
-    if runs.valid and not job.canary:
+    if runs.passed and not job.canary:
         return PASSING
     cause = "canary" if job.canary else "lost" if runs.repeat else "harness" if runs.harness else runs.word
     return job.target, cause, *runs.groups
@@ -101,7 +101,7 @@ class Occurrences(msgspec.Struct):
     runs: int = 0
     notable: list[Failure] = []
     """See `RunCounts.notable`; in the order in which they were counted."""
-    damage: dict[str, int] = {}
+    impact: dict[str, int] = {}
     """Code of a violation -> number of these runs that had one."""
 
 
@@ -189,15 +189,15 @@ class CanaryStats(msgspec.Struct):
         """Count a job of the canary."""
         self.harness += runs.harness
         self.runs += runs.completed - runs.harness
-        self.detected += runs.invalid
-        self.failing = 0 if runs.invalid else self.failing + runs.harness
-        self.since = 0 if runs.invalid else self.since
+        self.detected += runs.failed
+        self.failing = 0 if runs.failed else self.failing + runs.harness
+        self.since = 0 if runs.failed else self.since
 
 
 class WorkerStats(msgspec.Struct):
     """The results of one worker."""
 
-    judged: int = 0
+    runs_with_verdict: int = 0
     """Runs with a verdict, except the canary's, aborted ones, and those in which the harness failed."""
     harness: int = 0
 
@@ -210,14 +210,14 @@ class FollowUp(msgspec.Struct):
 
     ok: bool
     message: str = msgspec.field(default="", name="words")
-    narrative: str = msgspec.field(default="", name="story")
+    narrative: str = msgspec.field(default="", name="explanation")
     folder: str = ""
     test: str = ""
     faults: Amount = 0
     faults_before: Amount = 0
     servers: Amount = 0
     status: Status | None = None
-    promise: str = ""
+    guarantee: str = ""
     reruns: Amount = 0
     reproduced: Amount = 0
     """Runs of the failing schedule, and those of them that broke the promise again."""
@@ -255,7 +255,7 @@ class _EntryFields(msgspec.Struct):
     bytes: Measure = 0
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
-    kinds: dict[str, list[str]] = {}
+    fault_types: dict[str, list[str]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -284,7 +284,7 @@ class Totals:
         """Target -> what its runs on hosts cannot test."""
         self.swarms: defaultdict[str, Swarm] = defaultdict(Swarm)
         """By target."""
-        self.kinds: dict[str, list[str]] = {}
+        self.fault_types: dict[str, list[str]] = {}
         """Target -> the kinds of fault that its runs on hosts draw from."""
         self.canary = CanaryStats()
         self.workers: dict[str, WorkerStats] = {}
@@ -326,7 +326,7 @@ class Totals:
         if kind == "session":
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
-            self.kinds = entry.get("kinds", {})
+            self.fault_types = entry.get("fault_types", {})
             self.stop_reason, self.no_room = None, ""
             self.started_at = self.started_at or at
         elif self.stop_reason is None and self.no_room:
@@ -405,7 +405,7 @@ class Totals:
         if job.canary:
             canary.add(runs)
             return
-        worker.judged += max(0, runs.completed - runs.harness)
+        worker.runs_with_verdict += max(0, runs.completed - runs.harness)
         canary.since += runs.runs
         if job.bug:
             self.planted[job.target] = job.bug
@@ -438,7 +438,7 @@ class Totals:
         self.confirmations.note(job, runs.suspected)
         if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
             fast, result = self.confirmations.settle(job.confirms, runs.codes)
-            if not runs.unknown:
+            if not runs.inconclusive:
                 self.by_target[fast.target, fast.fault_set].suspected += result
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
@@ -454,7 +454,7 @@ class Totals:
                 group.folders += folders[: FOLDERS_MAX - len(group.folders)]
                 seen = group.occurrences.setdefault(job.target, Occurrences())
                 seen.runs += count
-                add_counts(seen.damage, runs.damage.get(key, {}))
+                add_counts(seen.impact, runs.impact.get(key, {}))
                 seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
                 if not seen.notable:
                     raise JournalError(f"no entry describes the failure that {job.id} counts")
@@ -466,7 +466,7 @@ class Totals:
         if job.canary:
             return runs
         if outcome.lost:
-            cause = [*outcome.harness, *outcome.unknowns][0].why
+            cause = [*outcome.harness, *outcome.inconclusive_runs][0].why
             runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
         runs.reached = [name for name in job.scenarios if outcome.coverage.scenarios.get(name, Reach()).reached]
@@ -503,7 +503,7 @@ class Totals:
             raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
         repeat.by, repeat.word = job.id, "lost" if runs.repeat or runs.given_up else runs.word
         counts = self.by_target[repeat.job.target, repeat.job.fault_set]
-        counts.unknown -= repeat.first.unknown
+        counts.inconclusive -= repeat.first.inconclusive
         counts.harness -= repeat.first.harness
 
     @property
@@ -543,7 +543,7 @@ def read_totals(folder: Path, on_count: Callable[[CountedJob], None] = lambda _:
     try:
         for line, entry in enumerate(journal.read(folder), 1):  # noqa: B007
             msgspec.convert(entry, _EntryFields)
-            if entry["what"] == "session" and "kinds" not in entry:
+            if entry["what"] == "session" and "fault_types" not in entry:
                 remedy = "Start a new one. `onethrone check` still reads each of its runs."
                 raise UsageError("this campaign is from a version before 0.4", where=str(folder), remedy=remedy)
             totals.feed(entry)

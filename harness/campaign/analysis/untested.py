@@ -26,17 +26,17 @@ from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
-from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
 ALL = "All systems"
 TOO_SHORT = "the campaign is too short for such runs"
 _NO_RUN = "no run was completed"
-_UNTRIED, _NO_EFFECT, _NOT_DRAWN = "never put to the test", "never took effect", "never drawn"
-_IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_DRAWN, _NO_RUN, "scenario")
+_UNTRIED, _NO_EFFECT, _NOT_GENERATED = "never put to the test", "never took effect", "never drawn"
+_IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN, "scenario")
 """Subjects and reasons, the most important first.  Other gaps are the plan's choice, or the system's nature."""
 NAMED_MAX = 3
 
-Subject = Literal["fault", "promise", "scenario", "size", "fault set", "timeouts", "everything"]
+Subject = Literal["fault", "guarantee", "scenario", "size", "fault set", "timeouts", "everything"]
 
 
 class Gap(NamedTuple):
@@ -77,13 +77,13 @@ class Gap(NamedTuple):
 def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[Gap]:
     """All gaps, the most important first."""
     targets = {target.name: target for target in plan.targets}
-    twins: dict[str, list[SystemResult]] = {}
+    variants: dict[str, list[SystemResult]] = {}
     for row in verdict.systems:
         if row.target in targets and not row.bug:  # the faults of a run with a planted bug are not counted
-            twins.setdefault(row.name, []).append(row)
+            variants.setdefault(row.name, []).append(row)
     untested = {
         system: list(_of_system(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
-        for system, rows in twins.items()
+        for system, rows in variants.items()
     }
     first = next(iter(untested.values()), [])
     common = [item for item in first if len(untested) > 1 and all(item in items for items in untested.values())]
@@ -118,14 +118,14 @@ def _of_system(
         yield from _runs(plan, target, rows, totals)
     else:
         yield "everything", "", _NO_RUN
-    yield from (("fault", kind, why) for kind, why in untestable.faults.items())
-    fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
-    planned = totals.kinds.get(target.name) or set().union(*fault_sets)
+    yield from (("fault", fault_type, why) for fault_type, why in untestable.faults.items())
+    fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
+    planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
     yield from (("scenario", name, why) for name, why in scenarios.unreached(covered.scenarios).items())
-    yield from (("promise", name, why) for name, why in untestable.claimable.items())
+    yield from (("guarantee", name, why) for name, why in untestable.declarable.items())
     untried = dict.fromkeys(name for row in rows for name in row.counts.untried)
-    yield from (("promise", name, _UNTRIED) for name in untried if name not in _tested(rows, verdict))
+    yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested(rows, verdict))
 
 
 def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
@@ -133,7 +133,7 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
         ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
     )
     if all(row.speedup > 1 for row in rows):
-        yield "timeouts", "your own", TOO_SHORT if target.twin_of else "not in the plan"
+        yield "timeouts", "your own", TOO_SHORT if target.fast_variant_of else "not in the plan"
     ran = {size for row in rows for size in totals.sizes.get(row.target, ())}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):
@@ -145,15 +145,21 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
 
 
 def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
-    missing = [kind for kind in KINDS if kind not in covered.faults and not KINDS[kind].is_load]
-    yield from (("fault", kind, _NO_EFFECT) for kind in missing if kind in covered.refused)
-    missing = [kind for kind in missing if kind not in covered.refused]
-    yield from (("fault", kind, _NOT_DRAWN) for kind in missing if kind in planned)
-    yield from (("fault", kind, "not in the plan's fault sets") for kind in missing if kind not in planned)
+    missing = [
+        fault_type
+        for fault_type in FAULT_TYPES
+        if fault_type not in covered.faults and not FAULT_TYPES[fault_type].is_load
+    ]
+    yield from (("fault", fault_type, _NO_EFFECT) for fault_type in missing if fault_type in covered.refused)
+    missing = [fault_type for fault_type in missing if fault_type not in covered.refused]
+    yield from (("fault", fault_type, _NOT_GENERATED) for fault_type in missing if fault_type in planned)
+    yield from (
+        ("fault", fault_type, "not in the plan's fault sets") for fault_type in missing if fault_type not in planned
+    )
 
 
 def _tested(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
     """The promises that held or broke in some run."""
     held = {name for row in rows for name in row.counts.checked}
     failures = [failure for failure in verdict.failures if rows[0].target in failure.targets]
-    return held | {damage.promise for failure in failures for damage in failure.damage}
+    return held | {impact.guarantee for failure in failures for impact in failure.impact}

@@ -48,7 +48,7 @@ class CampaignVerdict:
     result: str
     """The verdict and its subject, in one sentence.  The headline adds the damage."""
     summary: Summary
-    doubts: tuple[str, ...]
+    inconclusive: tuple[str, ...]
     """Why the verdict is unknown, or would be if nothing were broken."""
     canary_missed: bool
     """Whether the canary was not detected, so that real bugs may be missed."""
@@ -72,7 +72,7 @@ class CampaignVerdict:
 
     @property
     def word(self) -> str:
-        return {True: "valid", False: "invalid", "unknown": "unknown"}[self.valid]
+        return {True: "passed", False: "failed", "unknown": "inconclusive"}[self.valid]
 
     @property
     def exit_code(self) -> int:
@@ -85,19 +85,19 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     canary_missed = _canary_missed(plan, totals)
     failures = by_system.failures(plan, totals)
     systems = by_system.results(plan, totals, failures, canary_missed)
-    doubts = tuple(_doubts(plan, totals, systems, canary_missed))
-    valid: Valid = False if any(system.word == "invalid" for system in systems) else "unknown" if doubts else True
+    inconclusive = tuple(_inconclusive_reasons(plan, totals, systems, canary_missed))
+    valid: Valid = False if any(system.word == "failed" for system in systems) else "unknown" if inconclusive else True
     groups = sorted(
         totals.groups.values(),
         key=lambda group: (
             group.target in expected,
             bool(group.failure.signature.bug),
-            rank(group.failure.signature.promise),
+            rank(group.failure.signature.guarantee),
             -group.runs,
         ),
     )
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
-    result, summary = _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected)
+    result, summary = _summary(systems, failures, inconclusive, plan.fail_on_reported_errors, expected)
     summary = append_sentences(
         summary,
         f"Lost and repeated: {quantity(repeated, 'run')}." if repeated else "",
@@ -110,7 +110,7 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         valid,
         result,
         summary,
-        doubts,
+        inconclusive,
         canary_missed,
         totals.overall.harness + totals.canary.harness,
         tuple(groups),
@@ -126,28 +126,30 @@ def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
     return has_canary and not totals.canary.detected
 
 
-def _doubts(plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: bool) -> Iterator[str]:
+def _inconclusive_reasons(
+    plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: bool
+) -> Iterator[str]:
     stopped = [] if totals.stop_reason in (None, "", TIME_UP) else [f"it stopped early: {totals.stop_reason}"]
     if stopped and totals.no_room:  # the other doubts follow from it
         yield stopped.pop()
-    yield from _loss_doubts(totals)
+    yield from _discarded_run_reasons(totals)
     if not totals.overall.runs:
         yield "nothing was run"
-    yield from _worker_doubts(plan, totals)
+    yield from _worker_reasons(plan, totals)
     for system in systems:
-        if unknown := system.counts.unknown:
+        if count := system.counts.inconclusive:
             harness = f", {system.counts.harness} of them because the harness failed" if system.counts.harness else ""
-            yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
+            yield f"{_runs_of(system, count)} {'is' if count == 1 else 'are'} unknown{harness}"
     for name in totals.confirmations.open:
         yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
     unearned = (system.outcome for system in systems if system.is_unearned)
     yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
-    yield from _canary_doubts(plan, totals, canary_missed)
-    yield from _target_doubts(plan, totals, by_system.expecting(plan))
+    yield from _canary_reasons(plan, totals, canary_missed)
+    yield from _target_reasons(plan, totals, by_system.expecting(plan))
     yield from stopped
 
 
-def _loss_doubts(totals: Totals) -> Iterator[str]:
+def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
     lost, repeats = totals.lost, totals.repeats.values()
     count, started = lost.causes.total(), totals.overall.completed + sum(bool(each.by) for each in repeats)
     if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
@@ -160,19 +162,19 @@ def _loss_doubts(totals: Totals) -> Iterator[str]:
         yield str(waiting)
 
 
-def _worker_doubts(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
+def _worker_reasons(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
     for worker in plan.hosts.ensembles:
         stats = totals.workers.get(worker, WorkerStats())
-        if not stats.judged:
+        if not stats.runs_with_verdict:
             failed = f": {quantity(stats.harness, 'try', 'tries')} failed in the harness" if stats.harness else ""
             yield f"the ensemble {worker} completed no run{failed}"
 
 
-def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
+def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
     any_runs = totals.overall.runs
     for target in plan.targets:
         counts = totals.of(target=target.name)
-        if counts.invalid or counts.suspected.came_back:
+        if counts.failed or counts.suspected.came_back:
             continue
         runs, bug = counts.completed, totals.planted.get(target.name)
         if bug and runs:
@@ -183,7 +185,7 @@ def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str])
             yield f"target {target.name!r} completed no run"
 
 
-def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> Iterator[str]:
+def _canary_reasons(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> Iterator[str]:
     if canary_missed:
         runs = quantity(totals.canary.runs, "run")
         yield f"bugs may be missed: the planted test bug {plan.canary.bug} was not detected in {runs}"
@@ -195,12 +197,12 @@ def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> I
 def _summary(
     systems: Sequence[SystemResult],
     failures: Sequence[SystemFailure],
-    doubts: Sequence[str],
+    inconclusive: Sequence[str],
     errors_fail: bool,
     expected: frozenset[str],
 ) -> tuple[str, Summary]:
     """The result and the summary.  The headline is about the worst system, and the details name the others."""
-    held = _list([_runs_of(system, system.counts.completed) for system in systems if system.word == "valid"])
+    held = _list([_runs_of(system, system.counts.completed) for system in systems if system.word == "passed"])
     as_expected = _list([_runs_of(system, system.rate.failed) for system in systems if system.word == "expected"])
     with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
     errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
@@ -219,17 +221,17 @@ def _summary(
         headline = f"Invalid: {failed[0][0]}"
     elif details["rule"]:
         headline = f"Invalid: {_lower(details.pop('errors'))}"
-    elif doubts:
-        more = f" (and {quantity(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
-        headline = f"Unknown: {doubts[0]}{more}."
+    elif inconclusive:
+        more = f" (and {quantity(len(inconclusive) - 1, 'more reason')})" if len(inconclusive) > 1 else ""
+        headline = f"Unknown: {inconclusive[0]}{more}."
     else:
         limited = sum(sum(system.counts.known_limits.values()) for system in systems)
         but = f", but for known limits in {quantity(limited, 'run')}" if limited else ""
         headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
         if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
             headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
-    with_damage = headline + (failed[0][1] if failed else "")
-    head = extend_headline(Summary(with_damage, with_damage, ""), costs(systems))
+    with_impact = headline + (failed[0][1] if failed else "")
+    head = extend_headline(Summary(with_impact, with_impact, ""), costs(systems))
     return headline, append_sentences(head, *details.values())
 
 
@@ -245,18 +247,18 @@ def _lower(sentence: str) -> str:
 
 def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[tuple[str, str]]:
     """For each system that broke a promise: how often, and how often it did its worst damage."""
-    broken = [system for system in systems if system.word == "invalid" and system.counts.invalid]
-    for name in dict.fromkeys(system.name for system in broken):
-        rates = [system.rate for system in broken if system.name == name]
+    violated = [system for system in systems if system.word == "failed" and system.counts.failed]
+    for name in dict.fromkeys(system.name for system in violated):
+        rates = [system.rate for system in violated if system.name == name]
         failed = sum(rate.failed for rate in rates)
-        damage = ""
+        impact = ""
         if own := [failure for failure in failures if failure.name == name]:
-            title, runs = by_system.worst_damage(own)
+            title, runs = by_system.worst_impact(own)
             of = "them" if len(rates) == 1 or runs == failed else f"those {failed:,}"
-            damage = (
+            impact = (
                 f" {title}." if failed == 1 else f" {title} in {'each' if runs == failed else f'{runs:,}'} of {of}."
             )
-        yield f"{name} failed in {by_system.describe_rates(rates)}.", damage
+        yield f"{name} failed in {by_system.describe_rates(rates)}.", impact
 
 
 def _runs_of(system: SystemResult, count: int) -> str:

@@ -42,7 +42,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.scenarios import Reach
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
-from onethrone.harness.report.changes.takeovers import takeovers_of
+from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis.targets import TARGETS
 
@@ -123,8 +123,8 @@ class Coverage(msgspec.Struct):
         return THROUGH_LEASE if self.lease else AMONG_SERVERS
 
     def add(self, other: Coverage) -> None:
-        for kind, targets in other.faults.items():
-            add_counts(self.faults.setdefault(kind, {}), targets)
+        for fault_type, targets in other.faults.items():
+            add_counts(self.faults.setdefault(fault_type, {}), targets)
         add_counts(self.refused, other.refused)
         for after, histogram in other.elections.items():
             self.elections.setdefault(after, Histogram()).add(histogram)
@@ -145,10 +145,10 @@ class Coverage(msgspec.Struct):
         if fault.counts:
             target = fault.aimed_at or LINKS
             add_counts(
-                self.faults.setdefault(fault.kind, {}), {target if target in (*TARGETS, LINKS) else SUBSTITUTE: 1}
+                self.faults.setdefault(fault.type, {}), {target if target in (*TARGETS, LINKS) else SUBSTITUTE: 1}
             )
         elif fault.outcome != "armed":
-            add_counts(self.refused, {fault.kind: 1})
+            add_counts(self.refused, {fault.type: 1})
 
     def without_leader(self) -> Histogram:
         """The times of all elections, except those at startup."""
@@ -200,7 +200,7 @@ def _actions(steps: Iterable[tuple[int, FaultStep]]) -> Iterator[tuple[int, str]
     yield -FOREVER, verified
     for time, (fault, step, outcome) in steps:
         if step != "arm":  # an armed fault only waits for its event
-            action = verified if outcome == "fail" else fault.kind if step != "stop" else f"{fault.kind} over"
+            action = verified if outcome == "fail" else fault.type if step != "stop" else f"{fault.type} over"
             verified = action if outcome == "ok" else verified
             yield time, action
 
@@ -210,9 +210,9 @@ def of_lease(timeline: Timeline) -> Coverage:
     covered = Coverage(epochs=timeline.lease_leaderships.count, lease=True)
     for fault in timeline.faults.values():
         covered.record_fault(fault)
-    for takeover in takeovers_of(timeline):
-        if takeover.old_leader != takeover.new_leader and (cause := takeover.blame.disruption):
-            covered.record_election(max(0, takeover.until - cause.since) / 1e6, cause.fault.kind, cause.since / 1e9)
+    for failover in lease_failovers_of(timeline):
+        if failover.old_leader != failover.new_leader and (cause := failover.blame.disruption):
+            covered.record_election(max(0, failover.until - cause.since) / 1e6, cause.fault.type, cause.since / 1e9)
     return covered
 
 

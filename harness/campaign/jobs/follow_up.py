@@ -44,7 +44,7 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
         if same:
             return {"ok": True, "words": "replayed: the same transitions and the same verdict, from the journals"}
         return {"ok": False, "words": "the replay differs from the run"}
-    keys = ("promise", "seed", "servers", "faults", "faults_before", "runs", "took_s", "interrupted")
+    keys = ("guarantee", "seed", "servers", "faults", "faults_before", "runs", "took_s", "interrupted")
     details: dict[str, Any] = {name: output[name] for name in keys if name in output}
     for name in ("folder", "test"):
         if output.get(name):
@@ -52,7 +52,7 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
             details[name] = str(path.relative_to(campaign)) if path.is_relative_to(campaign) else str(path)
     if case := _case(shrunk_folder(campaign, job), output):
         details["cases"] = [msgspec.to_builtins(case.below(shrunk_folder(Path(), job)))]
-    return {"ok": True, "story": str(output.get("story", ""))[:_NARRATIVE_MAX], **details}
+    return {"ok": True, "explanation": str(output.get("explanation", ""))[:_NARRATIVE_MAX], **details}
 
 
 def _case(folder: Path, output: dict[str, Any]) -> Case | None:
@@ -62,5 +62,5 @@ def _case(folder: Path, output: dict[str, Any]) -> Case | None:
     except schedules.ScheduleError:
         return None
     test, servers = Path(str(output.get("test", ""))).name, output.get("servers", schedule.servers)
-    case = Case(output.get("promise", ""), servers=servers, runs=1, failures=1, folder=".", run=".", test=test)
+    case = Case(output.get("guarantee", ""), servers=servers, runs=1, failures=1, folder=".", run=".", test=test)
     return case_folder.described(case, schedule, folder)

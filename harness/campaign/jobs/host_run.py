@@ -46,7 +46,7 @@ SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-infer
 """Codes of the reasons that point at the system under test (rule 3)."""
 
 
-def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
+def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
     """Judge the run in a job's folder, and save the outcome there.
 
     Args:
@@ -67,14 +67,14 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
             verdict = recheck(run)
         except (HistoryError, InvalidValue) as error:
             problem.why = why or f"its history cannot be judged: {error}"
-    reasons = verdict.unknown if verdict else []
-    is_broken = verdict is not None and verdict.valid is False
-    if ending == "aborted" and not is_broken:
+    reasons = verdict.inconclusive if verdict else []
+    is_violated = verdict is not None and verdict.valid is False
+    if ending == "aborted" and not is_violated:
         outcome.aborted = 1
-    elif not is_broken and (cause := _cause_of_loss(problem.why, reported, reasons)):
-        outcome.unknown, outcome.harness, outcome.lost = 1, [msgspec.structs.replace(problem, why=cause)], True
+    elif not is_violated and (cause := _cause_of_loss(problem.why, reported, reasons)):
+        outcome.inconclusive, outcome.harness, outcome.lost = 1, [msgspec.structs.replace(problem, why=cause)], True
     elif verdict is None:
-        outcome.unknown, outcome.harness = 1, [problem]
+        outcome.inconclusive, outcome.harness = 1, [problem]
     else:
         _count(verdict, plan, job, ending, problem, outcome)
     if run is not None and verdict is not None:
@@ -105,7 +105,7 @@ def _count(
 ) -> None:
     complete = ending == "complete"
     valid = verdict.valid_among_many
-    outcome.judged(valid if complete or valid is False else "unknown")
+    outcome.count_verdict(valid if complete or valid is False else "unknown")
     outcome.note_checked(verdict)
     outcome.limited = Limited.of(verdict, outcome.folder)
     outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
@@ -114,11 +114,11 @@ def _count(
     if verdict.valid is False:
         failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
         failure.folder = outcome.folder
-        outcome.failed(failure)
-    elif complete and {reason.code for reason in verdict.unknown} == {UNCONFIRMED}:
-        outcome.unknown, outcome.unconfirmed = 0, 1
+        outcome.add_failure(failure)
+    elif complete and {reason.code for reason in verdict.inconclusive} == {UNCONFIRMED}:
+        outcome.inconclusive, outcome.unconfirmed = 0, 1
     elif complete and valid == "unknown":
-        outcome.unknowns.append(msgspec.structs.replace(problem, why=verdict.summary))
+        outcome.inconclusive_runs.append(msgspec.structs.replace(problem, why=verdict.summary))
     if ending == "failed":
         outcome.harness.append(problem)
 
@@ -140,7 +140,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if not (run / "results.json").exists():
         with warn_on_error(f"{run}: the verdict cannot be written"):
             verdict_file.write(verdict, run / "results.json")
-    passed = bool(outcome.valid) and not job.bug and not outcome.reported_errors
+    passed = bool(outcome.passed) and not job.bug and not outcome.reported_errors
     if passed or not (run / "report.html").exists():
         report_run(run, verdict, link_logs=not passed)
     if passed:

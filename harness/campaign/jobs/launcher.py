@@ -11,7 +11,7 @@ from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reaso
 from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.process import RunProcess
 
-JUDGE_OUT = "judge.out"
+CHECK_OUT = "check.out"
 """The standard output of a run's judge, which reads that of the run."""
 BACKOFF_S, BACKOFF_MAX_S = 2.0, 300.0
 
@@ -33,18 +33,18 @@ class Launcher:
     def run(self, folder: Path, run: Plan, length_s: float) -> ChildProcess:
         """Start a run on hosts, whose schedule is planned to take `length_s`."""
         limits = self._limits
-        deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
+        deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.check_s, limits.end_s)
         return RunProcess(run, folder, folder, deadlines, report=False, ends_at_standstill=True)  # its judge reports
 
-    def judge(self, folder: Path, code: int, why: str) -> ChildProcess:
+    def start_check(self, folder: Path, code: int, why: str) -> ChildProcess:
         """Start the judge of a run on hosts that exited with this code; `why` it was stopped, if it was."""
         if why:
             ending = "aborted" if why == INTERRUPTED else "failed"
-        elif code in exit_codes.JUDGED:
+        elif code in exit_codes.VERDICTS:
             ending = "complete"
         else:
             ending, why = "failed", exit_reason(code, folder)
-        argv = ["judge", str(self._campaign), folder.name, ending, why]
-        child = ChildProcess(argv, folder, self._limits.end_s, JUDGE_OUT)
-        child.allow(self._limits.judge_s, "judging")
+        argv = ["check", str(self._campaign), folder.name, ending, why]
+        child = ChildProcess(argv, folder, self._limits.end_s, CHECK_OUT)
+        child.allow(self._limits.check_s, "checking")
         return child

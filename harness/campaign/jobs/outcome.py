@@ -1,6 +1,6 @@
 """The outcome of a run.
 
-Each run is exactly one of `valid`, `invalid`, `unknown`, `unconfirmed` (`harness.campaign.jobs.fast_findings`) or
+Each run is exactly one of `passed`, `failed`, `inconclusive`, `unconfirmed` (`harness.campaign.jobs.fast_findings`) or
 `aborted`. A run is *aborted* when the campaign itself stopped it, because the controller was killed or interrupted.
 It adds nothing to any sum but that of the disk space.
 If it had broken a promise by then, it is invalid, and counts like any other run.
@@ -21,16 +21,17 @@ from typing import Self
 
 import msgspec
 
+from onethrone import _old_files, _old_names
 from onethrone.checker.catalog import legacy_name
+from onethrone.checker.dns_outages import name_cause
 from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.gray_faults import name_limit
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.name_outages import name_cause
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import DATA_FAULT, Valid
-from onethrone.checker.summary import LongestTimes, broken_unclaimed
+from onethrone.checker.summary import LongestTimes, unenforced_violations
 from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -48,7 +49,7 @@ REMOVED = "removed"
 class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     """What all failures of a group have in common."""
 
-    promise: str
+    guarantee: str
     code: str = ""
     """The code of the violation's type."""
     system: str = ""
@@ -65,12 +66,17 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def name(self) -> str:
         """For people: "durability (lost-write)"."""
-        return f"{self.promise} ({self.code})" if self.code and not self.is_custom else self.promise
+        return f"{self.guarantee} ({self.code})" if self.code and not self.is_custom else self.guarantee
 
     @property
     def key(self) -> str:
         """The name of the group in a journal."""
-        parts = (legacy_name(self.promise), self.code, self.system, self.bug)
+        parts = (
+            legacy_name(self.guarantee),
+            _old_files.old_name(self.code, _old_names.FINDING_CODES),
+            self.system,
+            self.bug,
+        )
         return "|".join([*parts, "expected"] if self.expected else parts)
 
 
@@ -86,8 +92,8 @@ class Failure(msgspec.Struct, omit_defaults=True):
     """Other promises that it broke."""
     folder: str = ""
     """The run's folder, relative to the campaign; empty if it was not saved."""
-    damage: list[str] = []
-    """What it broke in plain words, worst first (`checker.damage`)."""
+    impact: list[str] = []
+    """What it broke in plain words, worst first (`checker.impact`)."""
     codes: list[str] = []
     """The code of each of these sentences."""
     words: Vocabulary = ZAB
@@ -96,11 +102,11 @@ class Failure(msgspec.Struct, omit_defaults=True):
 def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
     """The failure of a run with a violation.  Its first violation decides the group; later ones may follow from it."""
     first = verdict.violations[0]
-    also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
-    signature = Signature(first.promise, first.code, target.system_name, bug, target.expect == VIOLATION)
-    texts, codes = [damage.text for damage in verdict.damage], [damage.code for damage in verdict.damage]
+    also = sorted({violation.guarantee for violation in verdict.violations} - {first.guarantee})
+    signature = Signature(first.guarantee, first.code, target.system_name, bug, target.expect == VIOLATION)
+    texts, codes = [impact.text for impact in verdict.impact], [impact.code for impact in verdict.impact]
     at_s = round(first.time / 1e9, 3)
-    return Failure(signature, first.message, seed, at_s, also, damage=texts, codes=codes, words=verdict.words)
+    return Failure(signature, first.message, seed, at_s, also, impact=texts, codes=codes, words=verdict.words)
 
 
 class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -131,20 +137,22 @@ class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
 
-class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs in which a data fault did damage (`Verdict.fault_damage`).  They are shown, but are not failures."""
+class FaultImpactCounts(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Runs in which a data fault did damage (`Verdict.fault_impact`).  They are shown, but are not failures."""
 
     runs: RunsOfJob = 0
-    unknown: RunsOfJob = 0
+    inconclusive: RunsOfJob = msgspec.field(default=0, name="unknown")
     """Those in which it went beyond the forgetful server's own state, so that a promise is unknown."""
 
     @classmethod
-    def of(cls, verdict: Verdict) -> Damaged:
+    def of(cls, verdict: Verdict) -> FaultImpactCounts:
         """The counts for a single run."""
-        return cls(int(bool(verdict.fault_damage)), int(any(reason.code == DATA_FAULT for reason in verdict.unknown)))
+        return cls(
+            int(bool(verdict.fault_impact)), int(any(reason.code == DATA_FAULT for reason in verdict.inconclusive))
+        )
 
-    def __add__(self, other: Damaged) -> Damaged:
-        return Damaged(self.runs + other.runs, self.unknown + other.unknown)
+    def __add__(self, other: FaultImpactCounts) -> FaultImpactCounts:
+        return FaultImpactCounts(self.runs + other.runs, self.inconclusive + other.inconclusive)
 
     @property
     def sentence(self) -> str:
@@ -152,8 +160,8 @@ class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
         if not self.runs:
             return ""
         reach = (
-            f"In {self.unknown:,} of them, a promise is unknown because of that."
-            if self.unknown
+            f"In {self.inconclusive:,} of them, a promise is unknown because of that."
+            if self.inconclusive
             else "It affected only the servers whose data was changed."
         )
         return f"In {plural(self.runs, 'run')}, a data fault did damage, which does not count as a failure. {reach}"
@@ -171,9 +179,10 @@ class JobProblem(msgspec.Struct, omit_defaults=True):
 class Tally(msgspec.Struct, omit_defaults=True):
     """What adds up over any set of runs: those of a job, of a target, or of the whole campaign."""
 
-    valid: RunsOfJob = 0
-    invalid: RunsOfJob = 0
-    unknown: RunsOfJob = 0
+    # The journal and outcome.json keep the keys that earlier releases wrote.
+    passed: RunsOfJob = msgspec.field(default=0, name="valid")
+    failed: RunsOfJob = msgspec.field(default=0, name="invalid")
+    inconclusive: RunsOfJob = msgspec.field(default=0, name="unknown")
     aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     seconds: Measure = 0.0
     """Total length of the runs."""
@@ -190,17 +199,17 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Of the runs without a planted bug."""
     failover_cost: FailoverCost | None = None
     limited: Limited = Limited()
-    damaged: Damaged = Damaged()
+    fault_impact: FaultImpactCounts = FaultImpactCounts()
     unconfirmed: RunsOfJob = 0
     misses: Misses = Misses()
     suspected: Suspected = Suspected()
     known_limits: dict[str, RunsOfJob] = {}
     """Runs with an outage that a known limit covers, by the fault of the longest."""
-    name_outages: dict[str, RunsOfJob] = {}
+    dns_outages: dict[str, RunsOfJob] = {}
     """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
-    unclaimed: dict[str, RunsOfJob] = {}
+    unenforced: dict[str, RunsOfJob] = {}
     """Promise -> number of runs that broke it, although it is not claimed and so not judged."""
-    damage: dict[str, dict[str, RunsOfJob]] = {}
+    impact: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one."""
     kept_unsynced: RunsOfJob = 0
     """Runs in which a power cut may have left unsynced data."""
@@ -219,34 +228,44 @@ class Tally(msgspec.Struct, omit_defaults=True):
     @property
     def completed(self) -> int:
         """The number of runs that have a verdict: all but the aborted ones."""
-        return self.valid + self.invalid + self.unknown + self.unconfirmed
+        return self.passed + self.failed + self.inconclusive + self.unconfirmed
 
     @property
     def word(self) -> str:
         """The verdict of a single run."""
-        words = ("invalid", "unknown", "unconfirmed", "aborted", "valid")
-        return next((word for word in words if getattr(self, word)), "unknown")
+        words = ("failed", "inconclusive", "unconfirmed", "aborted", "passed")
+        return next((word for word in words if getattr(self, word)), "inconclusive")
 
     @property
-    def unclaimed_text(self) -> str:
+    def unenforced_text(self) -> str:
         """A sentence on `unclaimed`; or nothing."""
-        broken = [f"{name} in {plural(runs, 'run')}" for name, runs in self.unclaimed.items()]
-        return f"Broken, but not claimed: {join_with_and(broken)}." if broken else ""
+        violated = [f"{name} in {plural(runs, 'run')}" for name, runs in self.unenforced.items()]
+        return f"Broken, but not claimed: {join_with_and(violated)}." if violated else ""
 
     @property
     def remarks(self) -> str:
         """Sentences on what is shown, and is no failure; or nothing."""
         outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
         known = f"Outages within known limits: {join_with_and(outages)}." if outages else ""
-        listed = (self.limited, self.damaged, self.suspected, self.misses)
-        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.name_outages.items())]
+        listed = (self.limited, self.fault_impact, self.suspected, self.misses)
+        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.dns_outages.items())]
         names = f"Outages that wrong names excuse: {join_with_and(outages)}." if outages else ""
         runs = plural(self.kept_unsynced, "run") if self.kept_unsynced else ""
         kept = runs and f"In {runs}, a power cut may have kept unsynced data, so its loss was not tested."
-        return " ".join(filter(None, [self.unclaimed_text, known, names, kept, *(each.sentence for each in listed)]))
+        return " ".join(filter(None, [self.unenforced_text, known, names, kept, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
-        for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
+        for name in (
+            "passed",
+            "failed",
+            "inconclusive",
+            "aborted",
+            "seconds",
+            "ops",
+            "bytes",
+            "limited",
+            "fault_impact",
+        ):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.unconfirmed += other.unconfirmed
         self.misses += other.misses
@@ -262,17 +281,17 @@ class Tally(msgspec.Struct, omit_defaults=True):
         add_counts(self.checked, other.checked)
         add_counts(self.untried, other.untried)
         add_counts(self.known_limits, other.known_limits)
-        add_counts(self.name_outages, other.name_outages)
-        add_counts(self.unclaimed, other.unclaimed)
-        for key, codes in other.damage.items():
-            add_counts(self.damage.setdefault(key, {}), codes)
+        add_counts(self.dns_outages, other.dns_outages)
+        add_counts(self.unenforced, other.unenforced)
+        for key, codes in other.impact.items():
+            add_counts(self.impact.setdefault(key, {}), codes)
 
 
 class JobOutcome(Tally):
     """What a job leaves to be counted: `outcome.json`."""
 
     failures: list[Failure] = []
-    unknowns: list[JobProblem] = []
+    inconclusive_runs: list[JobProblem] = msgspec.field(default_factory=list, name="unknowns")
     harness: list[JobProblem] = []
     """What failed in the harness itself; these runs are among the unknown, unless they broke a promise."""
     folder: str = ""
@@ -289,36 +308,36 @@ class JobOutcome(Tally):
     starved: bool = False
     """Its hosts may have lacked CPU time for that."""
 
-    def judged(self, valid: Valid) -> None:
+    def count_verdict(self, valid: Valid) -> None:
         """Count a run with this verdict."""
         if valid is False:
-            self.invalid += 1
+            self.failed += 1
         elif valid is True:
-            self.valid += 1
+            self.passed += 1
         else:
-            self.unknown += 1
+            self.inconclusive += 1
 
     def note_checked(self, verdict: Verdict) -> None:
         """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
-        self.damaged, self.kept_unsynced = Damaged.of(verdict), int(bool(verdict.kept_unsynced))
+        self.fault_impact, self.kept_unsynced = FaultImpactCounts.of(verdict), int(bool(verdict.kept_unsynced))
         self.failover_cost = verdict.failover_cost
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
-        self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
+        self.dns_outages = {name_cause(outage): 1 for outage in verdict.dns_outages[:1]}
         if not verdict.failover_cost:  # that has a primary's losses
-            self.unclaimed = {each.name: 1 for each in broken_unclaimed({r.name: r for r in verdict.results})}
-        held = [result.name for result in verdict.results if result.status == "valid"]
-        self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
+            self.unenforced = {each.name: 1 for each in unenforced_violations({r.name: r for r in verdict.results})}
+        held = [result.name for result in verdict.results if result.status == "passed"]
+        self.checked = dict.fromkeys(held if self.passed or self.failed else (), 1)
         self.untried = {result.name: 1 for result in verdict.results if result.status == "not tested"}
         self.with_change = int(bool(verdict.counts.get("changes", {}).get("decided")))
-        self.without_change = int(NO_CHANGE in verdict.unknown)
-        if self.valid and not verdict.failovers:
-            reasons = (reason.message for reason in verdict.unknown if reason != NO_CHANGE)
+        self.without_change = int(NO_CHANGE in verdict.inconclusive)
+        if self.passed and not verdict.failovers:
+            reasons = (reason.message for reason in verdict.inconclusive if reason != NO_CHANGE)
             self.without_failover, self.why_no_failover = 1, next(reasons, "")
 
-    def failed(self, failure: Failure) -> None:
+    def add_failure(self, failure: Failure) -> None:
         key = failure.signature.key
         self.groups[key] = self.groups.get(key, 0) + 1
-        add_counts(self.damage.setdefault(key, {}), dict.fromkeys(failure.codes, 1))
+        add_counts(self.impact.setdefault(key, {}), dict.fromkeys(failure.codes, 1))
         self.failures.append(failure)
 
 
@@ -348,7 +367,7 @@ def archive(folder: Path) -> int:
 def _load_archived(folder: Path) -> JobOutcome | None:
     try:
         with gzip.open(io.BytesIO(files.read(_archive_path(folder)))) as file:
-            return msgspec.json.decode(file.read(files.JSON_BYTES_MAX), type=JobOutcome)
+            return msgspec.json.decode(_old_files.upgrade_saved(file.read(files.JSON_BYTES_MAX), FILE), type=JobOutcome)
     except (OSError, EOFError, zlib.error, *JSON_ERRORS):
         return None
 

@@ -34,14 +34,14 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
-from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, damage, label
+from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, impact, label
 from onethrone.harness.campaign.analysis.related_groups import split
 from onethrone.harness.campaign.analysis.totals import quantity
 from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.outputs.figures import describe_after
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
-from onethrone.harness.experiments.failover.baseline import ALPHA, Change, judge
+from onethrone.harness.experiments.failover.baseline import ALPHA, Change, classify_change
 
 
 class FailureChange(msgspec.Struct, frozen=True):
@@ -50,11 +50,11 @@ class FailureChange(msgspec.Struct, frozen=True):
     change: Literal["new", "gone", "not run", "in both"]
     worse: bool
     """The failure is new, unexpected, and statistically significant."""
-    promise: str
+    guarantee: str
     code: str
     """Empty where a campaign has no codes."""
     message: str
-    damage: list[str]
+    impact: list[str]
     system: str
     bug: str
     expected: bool
@@ -99,10 +99,10 @@ class SystemChange(msgspec.Struct, frozen=True):
 
     name: str
     """With both versions, if they differ."""
-    result: Literal["worse", "unknown", "better", "same"]
+    result: Literal["worse", "inconclusive", "better", "same"]
     outcome: str
     """What changed, in sentences."""
-    doubts: list[str]
+    inconclusive: list[str]
     failures: list[FailureChange]
     times: list[ElectionTimeChange]
     coverage: tuple[CoverageSummary, CoverageSummary]
@@ -119,7 +119,7 @@ class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
     summary: str
     systems: list[SystemChange]
     """The worse ones first."""
-    doubts: list[str]
+    inconclusive: list[str]
     notes: list[str]
     failures: list[FailureChange]
     """Those that only one campaign shows."""
@@ -178,7 +178,7 @@ class _Campaign:
         sides = {}
         for system in self.verdict.systems:
             program = self.programs[system.target]
-            if system.counts.valid or system.counts.invalid:
+            if system.counts.passed or system.counts.failed:
                 key = _Key(*program, system.target if program in ambiguous else "")
                 sides[key] = self._side(system)
         return sides
@@ -188,8 +188,8 @@ class _Campaign:
         covered = self._results.outcomes.of(system.target).coverage
         side = _Side(
             label(system.name, system.speedup),
-            counts.valid + counts.invalid,
-            counts.invalid,
+            counts.passed + counts.failed,
+            counts.failed,
             expected,
             covered,
         )
@@ -198,7 +198,7 @@ class _Campaign:
                 code = group.failure.signature.code
                 first, runs = side.failures.get(code, (seen.notable[0], 0))
                 side.failures[code] = (first, runs + seen.runs)
-                side.codes.update(seen.damage | {code: seen.runs})
+                side.codes.update(seen.impact | {code: seen.runs})
         return side
 
 
@@ -214,19 +214,22 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     systems = [
         _system(key, *pair, failure_alpha if key in had_failed else math.inf, alpha) for key, pair in pairs.items()
     ]
-    systems.sort(key=lambda system: ("worse", "unknown", "better", "same").index(system.result))
-    doubts = [*(doubt for system in systems for doubt in system.doubts), *_doubts(earlier, new)]
+    systems.sort(key=lambda system: ("worse", "inconclusive", "better", "same").index(system.result))
+    inconclusive = [
+        *(reason for system in systems for reason in system.inconclusive),
+        *_inconclusive_reasons(earlier, new),
+    ]
     if earlier and later and not {key.system for key in earlier} & {key.system for key in later}:
-        doubts.insert(0, "the two campaigns have no system in common")
+        inconclusive.insert(0, "the two campaigns have no system in common")
     failures = [failure for system in systems for failure in system.failures]
     old_total, new_total = _total(earlier.values()), _total(later.values())
     return CampaignComparison(
         before=str(before),
         after=str(after),
-        valid=False if any(system.result == "worse" for system in systems) else "unknown" if doubts else True,
-        summary=_summary(systems, doubts),
+        valid=False if any(system.result == "worse" for system in systems) else "unknown" if inconclusive else True,
+        summary=_summary(systems, inconclusive),
         systems=systems,
-        doubts=doubts,
+        inconclusive=inconclusive,
         notes=["the two plans have different targets or fault sets"] if _differ(old.plan, new.plan) else [],
         failures=[failure for failure in failures if failure.change != "in both"],
         in_both=sum(failure.change == "in both" for failure in failures),
@@ -243,24 +246,24 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     codes = [*new.failures, *(code for code in old.failures if code not in new.codes)]
     failures = [_failure(key, code, old, new, failure_alpha) for code in codes]
     times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
-    doubts = []
+    inconclusive = []
     if not new.runs:
-        doubts.append(f"the later campaign made no runs of {name}")
-    elif kinds := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
-        doubts.append(f"only the earlier campaign injected {join_with_and(kinds)} into {new.name}")
-    result: Literal["worse", "unknown", "better", "same"] = "same"
+        inconclusive.append(f"the later campaign made no runs of {name}")
+    elif fault_types := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
+        inconclusive.append(f"only the earlier campaign injected {join_with_and(fault_types)} into {new.name}")
+    result: Literal["worse", "inconclusive", "better", "same"] = "same"
     if any(failure.worse for failure in failures) or any(time.result == "worse" for time in times):
         result = "worse"
-    elif doubts:
-        result = "unknown"
+    elif inconclusive:
+        result = "inconclusive"
     elif old.failed and not new.failed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
         result = "better"
-    unchanged = "No change was seen." if doubts else "No change."
+    unchanged = "No change was seen." if inconclusive else "No change."
     if not (old.runs and new.runs):
         unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested it."
     outcome = " ".join(_changes(failures, times, new.covered.election)) or unchanged
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
-    return SystemChange(name, result, outcome, doubts, failures, times, coverage)
+    return SystemChange(name, result, outcome, inconclusive, failures, times, coverage)
 
 
 def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
@@ -273,10 +276,10 @@ def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> Fail
     return FailureChange(
         change=change,
         worse=change == "new" and not new.expected and p_value < alpha,
-        promise=first.signature.promise,
+        guarantee=first.signature.guarantee,
         code=first.signature.code,
         message=first.message,
-        damage=damage(first),
+        impact=impact(first),
         system=key.system,
         bug=key.bug,
         expected=side.expected,
@@ -295,17 +298,17 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], ele
     if new:
         chance = "" if new[0].worse else ", as expected" if new[0].expected else ", perhaps by chance"
         more = f" {quantity(len(new) - 1, 'more failure is', 'more failures are')} new." if len(new) > 1 else ""
-        yield f"New{chance}: {new[0].damage[0]}{more}"
+        yield f"New{chance}: {new[0].impact[0]}{more}"
     if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
         yield f"{election.changes.capitalize()} are slower after {join_with_and(slower)}."
     if gone := [failure for failure in failures if failure.change == "gone"]:
         chance = ", perhaps by chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
         yield f"{quantity(len(gone), 'failure is', 'failures are')} gone{chance}."
     if shared := [failure for failure in failures if failure.change == "in both"]:
-        yield f"It still fails: {shared[0].damage[0]}"
+        yield f"It still fails: {shared[0].impact[0]}"
 
 
-def _summary(systems: list[SystemChange], doubts: list[str]) -> str:
+def _summary(systems: list[SystemChange], inconclusive: list[str]) -> str:
     worse = []
     for system in systems:
         regressions = sum(failure.worse for failure in system.failures)
@@ -315,8 +318,8 @@ def _summary(systems: list[SystemChange], doubts: list[str]) -> str:
     if worse:
         return f"Worse: {'; '.join(worse)}"
     failing = join_with_and([_still_fails(system) for system in systems if any(map(_persists, system.failures))])
-    if doubts:
-        return f"Unknown whether it got worse: {failing}" if failing else f"Unknown: {doubts[0]}"
+    if inconclusive:
+        return f"Unknown whether it got worse: {failing}" if failing else f"Unknown: {inconclusive[0]}"
     rare = sum(failure.change == "new" and not failure.expected for system in systems for failure in system.failures)
     chance = f", except for {quantity(rare, 'new failure')} that may be due to chance" if rare else ""
     return f"Nothing got worse{chance}" + (f", but {failing}" if failing else "")
@@ -353,7 +356,7 @@ def _timed(old: _Side, new: _Side) -> list[str]:
 
 def _time(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float) -> ElectionTimeChange:
     old, new = old_side.covered.elections[after], new_side.covered.elections[after]
-    p_value, result = judge(_sample(new), _sample(old), alpha)
+    p_value, result = classify_change(_sample(new), _sample(old), alpha)
     medians = (old.quantile(0.5), new.quantile(0.5))
     return ElectionTimeChange(key.system, after, *medians, old.count, new.count, p_value, result)
 
@@ -363,7 +366,7 @@ def _sample(histogram: Histogram) -> dict[float, int]:
     return {10 ** ((index + 0.5) / BINS_PER_DECADE): count for index, count in histogram.bins.items()}
 
 
-def _doubts(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
+def _inconclusive_reasons(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
     """Why the comparison as a whole could miss a regression."""
     if not earlier:
         yield "the earlier campaign made no runs"
@@ -395,4 +398,4 @@ def _coverage_summary(side: _Side, other: _Side) -> CoverageSummary:
 
 def _injected(covered: Coverage) -> set[str]:
     """Every fault that took effect, with its target."""
-    return {f"{kind} of {target}" for kind, targets in covered.faults.items() for target in targets}
+    return {f"{fault_type} of {target}" for fault_type, targets in covered.faults.items() for target in targets}

@@ -53,7 +53,7 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
 
     view = {
         "comparison": comparison,
-        "word": {True: "valid", False: "invalid", "unknown": "unknown"}[comparison.valid],
+        "word": {True: "passed", False: "failed", "unknown": "inconclusive"}[comparison.valid],
         "campaigns": [(f"{campaign.parent.name}/{campaign.name}", page(campaign)) for campaign in (before, after)],
         "page_of_run": lambda failure: page(after if _is_later(failure) else before, failure.folder),
         "changes": _CHANGES,
@@ -72,10 +72,10 @@ def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = Fa
     changed = [system for system in comparison.systems if system.failures or system.result == "worse"]
     has_several = len(comparison.systems) > 1
     changes = [f"{system.name}: {system.outcome}" if has_several else system.outcome for system in changed[:SHOWN_MAX]]
-    limits = [doubt for doubt in comparison.doubts if doubt not in comparison.summary][:1]
+    limits = [reason for reason in comparison.inconclusive if reason not in comparison.summary][:1]
     rows: list[Row] = [
         ("Changes", _details(comparison) if verbose else changes),
-        ("Limits", [*comparison.doubts, *comparison.notes] if verbose else limits),
+        ("Limits", [*comparison.inconclusive, *comparison.notes] if verbose else limits),
     ]
     for label, folder, side in zip(
         ("Before", "After"), (comparison.before, comparison.after), comparison.coverage, strict=True
@@ -115,7 +115,7 @@ def _measured(system: SystemChange) -> list[ElectionTimeChange]:
 
 def _failure(failure: FailureChange) -> str:
     p_value = f"; p = {failure.p_value:.2g}" if failure.change != "in both" and failure.runs_of_other else ""
-    return f"  {_CHANGES[failure.change]}: {' '.join(failure.damage[:2])} ({' -> '.join(_rates(failure))}{p_value})"
+    return f"  {_CHANGES[failure.change]}: {' '.join(failure.impact[:2])} ({' -> '.join(_rates(failure))}{p_value})"
 
 
 def _times(time: ElectionTimeChange) -> str:

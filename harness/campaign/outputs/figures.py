@@ -15,7 +15,7 @@ from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outputs.summary_file import time_of_day
-from onethrone.nemesis.faults import kind_noun
+from onethrone.nemesis.faults import fault_type_noun
 
 MEDIAN_MIN, P95_MIN = 5, 20
 SLOTS, SLOT_S = 96, 5.0
@@ -29,7 +29,7 @@ _TARGETS = {
     "random": "a random server",
     "all": "all servers",
     "elected": "newly elected leader",
-    "acting": "acting candidate",
+    "working": "acting candidate",
     "waiting": "waiting candidate",
     "store": "the whole store",
     "store-leader": "the store's leader",
@@ -76,9 +76,9 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
         verdicts.setdefault(min(number - 1, max(0, index)), Counter()).update(runs)
     marks = []
     for index, counted in sorted(verdicts.items()):
-        worst = next((word for word in ("invalid", "unknown", "valid") if counted[word]), "aborted")
+        worst = next((word for word in ("failed", "inconclusive", "passed") if counted[word]), "aborted")
         title = ", ".join(f"{count:,} {word}" for word, count in counted.items())
-        word = "expected" if worst == "invalid" and system.word == "expected" else worst
+        word = "expected" if worst == "failed" and system.word == "expected" else worst
         title = f"{time_of_day(first + span_s * index / number)}: {title}"
         marks.append(Slot(round(100 * index / number, 2), round(85 / number, 2), word, title))
     return marks
@@ -126,18 +126,26 @@ def describe_after(after: str) -> str:
     >>> [describe_after(after) for after in ("kill", "kill over", "start")]
     ['kill', 'end of kill', 'startup']
     """
-    kind = after.removesuffix(" over")
-    return "startup" if after == "start" else kind_noun(kind) if kind == after else f"end of {kind_noun(kind)}"
+    fault_type = after.removesuffix(" over")
+    return (
+        "startup"
+        if after == "start"
+        else fault_type_noun(fault_type)
+        if fault_type == after
+        else f"end of {fault_type_noun(fault_type)}"
+    )
 
 
 def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
     """Verified faults by whom they aimed at, the most frequent target first."""
     table: dict[str, Counter[str]] = {}
-    for kind, targets in covered.faults.items():
+    for fault_type, targets in covered.faults.items():
         for target, count in targets.items():
-            table.setdefault(kind_noun(kind), Counter())[_describe_target(target, words)] += count
+            table.setdefault(fault_type_noun(fault_type), Counter())[_describe_target(target, words)] += count
     columns = [column for column, _ in sum(table.values(), Counter()).most_common()]
-    return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})
+    return Matrix(
+        columns, {fault_type: [counts[column] for column in columns] for fault_type, counts in sorted(table.items())}
+    )
 
 
 def _describe_target(target: str, words: Vocabulary) -> str:

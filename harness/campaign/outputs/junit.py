@@ -33,20 +33,20 @@ def junit(results: CampaignResults) -> bytes:
 def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
     case = add_case(ET.SubElement(suites, "testsuite", name="verdict"), "the campaign is valid", "verdict", 0.0)
     if verdict.valid is False:
-        add_result(case, "failure", verdict.sentence, "\n".join(verdict.doubts))
+        add_result(case, "failure", verdict.sentence, "\n".join(verdict.inconclusive))
     elif verdict.valid == "unknown":
-        add_result(case, "error", verdict.sentence, "\n".join(verdict.doubts), "unknown")
+        add_result(case, "error", verdict.sentence, "\n".join(verdict.inconclusive), "inconclusive")
 
 
 def _systems(suites: ET.Element, results: CampaignResults) -> None:
     suite, verdict = ET.SubElement(suites, "testsuite", name="systems"), results.verdict
     for system in verdict.systems:
         case = add_case(suite, system.label, "systems", 0.0)
-        if system.word == "invalid":
-            often = f"Failed in {system.rate}. " if system.counts.invalid else ""
+        if system.word == "failed":
+            often = f"Failed in {system.rate}. " if system.counts.failed else ""
             add_result(case, "failure", often + system.outcome, _failures(results, system.target))
-        elif system.word == "unknown" and verdict.doubts:
-            add_result(case, "error", system.outcome, "", "unknown")
+        elif system.word == "inconclusive" and verdict.inconclusive:
+            add_result(case, "error", system.outcome, "", "inconclusive")
         labels = (system.name, untested.ALL)
         facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
         gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
@@ -72,17 +72,17 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
         name = f"{job.id}: {job.target}, {job.servers} servers, {job.fault_set}, seed {job.seed}{bug}"
         name += f", repeats {job.repeats}" if job.repeats else ""
         case = add_case(suite, name, "hosts", row.seconds)
-        if row.word == "invalid" and job.target in verdict.expected:
+        if row.word == "failed" and job.target in verdict.expected:
             continue
         has_errors = verdict.fail_on_reported_errors and row.reported_errors and job.target not in verdict.expected
-        if row.word == "invalid" or has_errors:
+        if row.word == "failed" or has_errors:
             add_result(case, "failure", row.summary, row.folder)
         elif row.word == "repeated":
             add_result(case, "skipped", f"{results.totals.repeats[job.id]}.", row.folder)
         elif row.harness:
             add_result(case, "error", row.harness, row.folder, "harness")
-        elif row.word == "unknown":
-            add_result(case, "error", row.summary, row.folder, "unknown")
+        elif row.word == "inconclusive":
+            add_result(case, "error", row.summary, row.folder, "inconclusive")
         elif row.word in ("aborted", "unconfirmed"):
             add_result(case, "skipped", "the campaign aborted it" if row.word == "aborted" else row.summary, row.folder)
 

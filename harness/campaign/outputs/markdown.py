@@ -30,8 +30,8 @@ def markdown(results: CampaignResults) -> str:
     parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
     if results.gaps:
         parts.append("### Not tested\n\n" + "\n".join(f"- {text(f'{gap.system}: {gap}')}" for gap in results.gaps))
-    if verdict.doubts:
-        parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
+    if verdict.inconclusive:
+        parts.append("### Not shown\n\n" + "\n".join(f"- {text(reason)}" for reason in verdict.inconclusive))
     if totals.repeats:
         repeats = [f"- {text(str(repeat))}." for repeat in latest_repeats(totals).values()]
         earlier = f"{len(totals.repeats) - len(repeats):,} earlier ones are left out."
@@ -50,7 +50,7 @@ def _failure(about: FailureDetails, campaign: Path) -> str:
     failure, first = about.failure, about.failure.first
     facts = [
         *about.lines(campaign),
-        about.example.story and f"What happened in that run: {about.example.story}",
+        about.example.explanation and f"What happened in that run: {about.example.explanation}",
         f"The first run, with seed {first.seed}, after {first.at_s:.3f} s: {first.message}.",
     ]
     expected = ", as the plan expects" if failure.expected else ""

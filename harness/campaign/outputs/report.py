@@ -26,7 +26,7 @@ from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.harness.results.folder import resolve
-from onethrone.nemesis.faults import kind_noun
+from onethrone.nemesis.faults import fault_type_noun
 
 CHARTED_MIN = 20
 """Up to this number of runs, their list says more than a chart over time."""
@@ -83,7 +83,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "where_to_run": where_to_run(campaign),
         "gaps": results.gaps,
         "stays_fast": any(gap.why == untested.TOO_SHORT for gap in results.gaps),
-        "unknown_runs": results.totals.overall.unknown - results.totals.overall.harness,
+        "inconclusive_count": results.totals.overall.inconclusive - results.totals.overall.harness,
         "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
     }
 
@@ -124,15 +124,15 @@ def page_of(template: str) -> StandalonePage:
     return StandalonePage(
         "onethrone.harness.campaign.outputs",
         template,
-        "morning.css",
+        "campaign_report.css",
         duration=lambda s: duration(round(s * 1e9)),
         ms=lambda ms: duration(round(ms * 1e6)),
         thousands=thousands,
         visible=visible,
         shade=_shade,
-        noun=kind_noun,
+        noun=fault_type_noun,
         time_of_day=summary_file.time_of_day,
     )
 
 
-_PAGE = page_of("morning.html")
+_PAGE = page_of("campaign_report.html")

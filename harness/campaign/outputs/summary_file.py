@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.harness.campaign.analysis.by_system import SystemResult, damage
+from onethrone.harness.campaign.analysis.by_system import SystemResult, impact
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase
 from onethrone.harness.campaign.analysis.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
 from onethrone.harness.campaign.analysis.previous import Changes
@@ -31,7 +31,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
     return {
         "valid": verdict.valid,
         "summary": verdict.sentence,
-        "doubts": list(verdict.doubts),
+        "inconclusive": list(verdict.inconclusive),
         "by_system": [system_fields(results, each) | _measured(aggregate, each) for each in verdict.systems],
         "failures": [failure_fields(each) | _advice(each) for each in results.failures],
         "changes": results.changes and _changes(results.changes),
@@ -79,7 +79,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "outcome": system.outcome,
         **_counts(system.counts),
         "epochs": results.elections(system),
-        "valid_without_failover": system.counts.without_failover,
+        "passed_without_failover": system.counts.without_failover,
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
@@ -88,8 +88,12 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
         **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),
         **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
-        **({"name_outages": system.counts.name_outages} if system.counts.name_outages else {}),
-        **({"fault_damage": msgspec.structs.asdict(system.counts.damaged)} if system.counts.damaged.runs else {}),
+        **({"dns_outages": system.counts.dns_outages} if system.counts.dns_outages else {}),
+        **(
+            {"fault_impact": msgspec.structs.asdict(system.counts.fault_impact)}
+            if system.counts.fault_impact.runs
+            else {}
+        ),
     }
 
 
@@ -103,16 +107,16 @@ def failure_fields(details: FailureDetails) -> dict[str, Any]:
         "system": first.signature.system,
         "name": failure.name,
         "target": failure.targets[0],
-        "damage": damage(failure.worst),
+        "impact": impact(failure.worst),
         "severity": failure.severity,
-        "promise": first.signature.promise,
+        "guarantee": first.signature.guarantee,
         "code": first.signature.code,
         "message": first.message,
         "bug": failure.bug,
         "expected": failure.expected,
         "runs": failure.runs,
         "rates": [rate._asdict() for rate in failure.rates],
-        "damage_rates": [each._asdict() | {"rates": [r._asdict() for r in each.rates]} for each in failure.damage],
+        "impact_rates": [each._asdict() | {"rates": [r._asdict() for r in each.rates]} for each in failure.impact],
         "cases": [_case(each) for each in details.cases],
         "groups": [group.id for group in failure.groups],
         "folder": first.folder,
@@ -139,7 +143,7 @@ def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
     covered = aggregate.of(system.target).coverage
     return {
         "faults": covered.verified(),
-        "faults_by_kind": covered.faults,
+        "faults_by_type": covered.faults,
         "scenarios": msgspec.to_builtins(covered.scenarios),
         "snapshots": covered.snapshots,
         "without_leader": _distribution(covered.without_leader()),
@@ -168,7 +172,7 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str
             for (target, fault_set), counts in sorted(totals.by_target.items())
         ],
         "rows_left_out": aggregate.rows_left_out,
-        "unknowns": [_problem(problem) for problem in aggregate.unknowns],
+        "inconclusive_runs": [_problem(problem) for problem in aggregate.inconclusive_runs],
         "harness": [_problem(problem) for problem in aggregate.harness],
         "repeated": len(totals.repeats),
         "repeats": [
@@ -212,7 +216,7 @@ def _covered(aggregate: OutcomeSum) -> dict[str, Any]:
     return {
         "faults": covered.verified(),
         "epochs": covered.epochs,
-        "faults_by_kind": covered.faults,
+        "faults_by_type": covered.faults,
     }
 
 
@@ -220,7 +224,7 @@ def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) ->
     failure = group.failure
     return {
         "id": group.id,
-        "promise": failure.signature.promise,
+        "guarantee": failure.signature.guarantee,
         "code": visible(failure.signature.code),
         "severity": catalog.severity_of(failure.signature.code),
         "message": visible(failure.message),
@@ -230,7 +234,7 @@ def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) ->
         "expected": group.target in verdict.expected,
         "servers": group.servers,
         "fault_set": group.fault_set,
-        "kinds": list(plan.fault_sets.get(group.fault_set, ())),
+        "fault_types": list(plan.fault_sets.get(group.fault_set, ())),
         "seed": failure.seed,
         "at_s": failure.at_s,
         "first_seen": date(group.at),
@@ -247,7 +251,7 @@ def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
     """The result of a replay or a shrink, from the journal; None if there is none yet."""
     if result is None:
         return None
-    names = {"words": "message", "story": "narrative"}
+    names = {"words": "message", "explanation": "narrative"}
     defaults = {"message": "", "narrative": "", "folder": "", "test": ""}
     return defaults | {names.get(key, key): value for key, value in result.items()}
 
@@ -255,9 +259,9 @@ def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
 def _counts(counts: RunCounts) -> dict[str, Any]:
     names = (
         "runs",
-        "valid",
-        "invalid",
-        "unknown",
+        "passed",
+        "failed",
+        "inconclusive",
         "aborted",
         "harness",
         *(["unconfirmed"] if counts.unconfirmed else []),

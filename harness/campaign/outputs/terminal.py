@@ -35,11 +35,11 @@ SHOWN_MAX = 8
 
 
 def status(totals: Totals) -> str:
-    """Such as "6 runs, all valid", or "13 runs, 1 invalid; shrinking g1"."""
+    """Such as "6 runs, all passed", or "13 runs, 1 failed; shrinking g1"."""
     counts, jobs = totals.overall, [pending.job for pending in totals.pending.values() if pending.started]
-    others = {word: getattr(counts, word) for word in ("invalid", "unknown", "unconfirmed")}
+    others = {word: getattr(counts, word) for word in ("failed", "inconclusive", "unconfirmed")}
     verdicts = ", ".join(f"{count:,} {word}" for word, count in others.items() if count)
-    runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all valid' if counts.valid > 1 else 'valid')}"
+    runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all passed' if counts.passed > 1 else 'passed')}"
     shrinking = join_with_and(list(dict.fromkeys(job.group for job in jobs if job.kind == "shrink")))
     activities = [shrinking and f"shrinking {shrinking}", totals.no_room and f"waiting for room: {totals.no_room}"]
     return "; ".join(filter(None, [runs if counts.completed else "no run has ended yet", *activities]))
@@ -53,7 +53,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
     describe = FailoverCost.describe if verbose else FailoverCost.describe_briefly
     rows += [
         ("", f"The report has {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
-        ("Damage", _other_damage(results, shown, describe)),
+        ("Damage", _other_impact(results, shown, describe)),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
@@ -68,20 +68,20 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
 def _failure(about: FailureDetails, shown: list[FailureDetails]) -> Row:
     """The damage of its worst run, and its smallest case.  The verdict has the rate of an only failure."""
     failure, others = about.failure, [other.failure for other in shown if other is not about]
-    sentences = [by_system.damage(failure.worst)[0]]
-    if any(other.damage[0].code == failure.damage[0].code != failure.first.signature.code for other in others):
+    sentences = [by_system.impact(failure.worst)[0]]
+    if any(other.impact[0].code == failure.impact[0].code != failure.first.signature.code for other in others):
         sentences.insert(0, f"{failure.beginning}.")
     if others:
         subject = f"{failure.name}, " if any(other.name != failure.name for other in others) else ""
         sentences.append(f"({subject}{failure.rate})")
     causes = []
     if fewest := about.fewest:
-        kinds = ", ".join(dict.fromkeys(fewest.case.kinds))
-        promise = "" if fewest.case.promise == failure.damage[0].promise else f" of {fewest.case.promise}"
-        causes.append(f"Smallest case{promise}: {fewest.extent}{kinds and f' ({kinds})'}.")
+        fault_types = ", ".join(dict.fromkeys(fewest.case.fault_types))
+        guarantee = "" if fewest.case.guarantee == failure.impact[0].guarantee else f" of {fewest.case.guarantee}"
+        causes.append(f"Smallest case{guarantee}: {fewest.extent}{fault_types and f' ({fault_types})'}.")
     if about.finding:
-        fix, promise = about.finding.fixed_in, about.finding.other_promise
-        subject = f"The violation of {promise}" if promise else "It"
+        fix, guarantee = about.finding.fixed_in, about.finding.other_guarantee
+        subject = f"The violation of {guarantee}" if guarantee else "It"
         causes.append(f"{subject} looks like a known bug{fix and f', fixed in {fix}'}.")
     return f"Failure {failure.id}", map(" ".join, (sentences, causes))
 
@@ -91,16 +91,16 @@ def _in_full(about: FailureDetails, results: CampaignResults) -> Row:
     return f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
 
 
-def _other_damage(
+def _other_impact(
     results: CampaignResults, shown: list[FailureDetails], describe: Callable[[FailoverCost], str]
 ) -> str:
     """The harm that broke no promise.  No failure may hide the writes that a primary lost."""
     systems = results.verdict.systems
     if not shown:
         overall = results.totals.overall
-        return " ".join(filter(None, [costs(systems, describe), overall.unclaimed_text, overall.limited.sentence]))
+        return " ".join(filter(None, [costs(systems, describe), overall.unenforced_text, overall.limited.sentence]))
     losers = {
-        target for about in shown if about.failure.damage[0].code == "lost-write" for target in about.failure.targets
+        target for about in shown if about.failure.impact[0].code == "lost-write" for target in about.failure.targets
     }
     harmed = [
         each for each in systems if each.target not in losers and (cost := each.counts.failover_cost) and cost.is_harmed
@@ -139,7 +139,7 @@ def _tested(results: CampaignResults) -> str:
         return ""
     numbers = {"run": runs, "fault": covered.verified(), "leadership" if covered.lease else "election": covered.epochs}
     amounts = ", ".join(quantity(count, noun) for noun, count in numbers.items() if count)
-    others = {system.name for system in verdict.systems if system.word != "valid"}
+    others = {system.name for system in verdict.systems if system.word != "passed"}
     held = list(dict.fromkeys(system.name for system in verdict.systems if system.name not in others))
     passed = f"; {join_with_and(held)} passed" if held and verdict.valid is False else ""
     active_s = round(results.totals.active_s)
@@ -170,7 +170,7 @@ def _details(results: CampaignResults) -> Iterator[Row]:
         yield system.word.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
     yield "Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items())
     yield "Lost", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
-    yield "Doubts", results.verdict.doubts
+    yield "Doubts", results.verdict.inconclusive
     yield "Not tested", (f"{gap.system}: {gap}" for gap in results.gaps)
 
 

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.analysis.by_system import damage, expecting
+from onethrone.harness.campaign.analysis.by_system import expecting, impact
 from onethrone.harness.campaign.planning.plan import END, FIRST_FAILURE, PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
@@ -73,7 +73,7 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
     sentence = verdict.sentence
     if event == FIRST_FAILURE:
         first = next((failure for failure in verdict.failures if not failure.expected), None)
-        sentence = f"First failure: {first.name}: {' '.join(damage(first.worst))}" if first else sentence
+        sentence = f"First failure: {first.name}: {' '.join(impact(first.worst))}" if first else sentence
     return {
         "event": event,
         "id": f"{campaign.parent.name}/{campaign.name}/{event}/{totals.sessions}",

@@ -40,37 +40,41 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
     Raises UsageError if a system does not allow that speedup.
     """
     plan = replace(plan, time=replace(plan.time, speedup=1.0))
-    twins: dict[str, Target] = {}
+    variants: dict[str, Target] = {}
     notices = []
     for target in plan.targets:
         run = plans.any_run(plan, target)
-        if run is None or target.speedup or wanted == 1 or not (wanted or _has_twin_by_default(target)):
+        if run is None or target.speedup or wanted == 1 or not (wanted or _has_variant_by_default(target)):
             continue
         if not wanted and speedup.fastest(run) < WORTHWHILE:
             notices.append(f"{target.name} runs only at its own settings: {speedup.why_no_faster(run)}")
             continue
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
         toml.refuse(f"target {target.name}", checks.problems(fast))
-        name = _free_name(target, [*plan.targets, *twins.values()])
-        twins[target.name] = replace(target, name=name, limit_s=None, speedup=fast.time.speedup, twin_of=target.name)
+        name = _free_name(target, [*plan.targets, *variants.values()])
+        variants[target.name] = replace(
+            target, name=name, limit_s=None, speedup=fast.time.speedup, fast_variant_of=target.name
+        )
         notices.append(f"{name} has the timeouts divided by {fast.time.speedup:g}: {speedup.changes(fast)}")
-    if not twins:
+    if not variants:
         return plan, notices
-    lengths_s = plans.run_lengths_s(replace(plan, targets=(*twins.values(), *plan.targets)))
+    lengths_s = plans.run_lengths_s(replace(plan, targets=(*variants.values(), *plan.targets)))
     takes_s = {name: length_s + OVERHEAD_S for name, length_s in lengths_s.items()}
-    others_s = sum(run_s for name, run_s in takes_s.items() if name not in twins)
-    left_out = list(_too_long({name: takes_s[name] for name in twins}, plan.length_s - others_s))
+    others_s = sum(run_s for name, run_s in takes_s.items() if name not in variants)
+    left_out = list(_too_long({name: takes_s[name] for name in variants}, plan.length_s - others_s))
     notices += [
         f"{name} is not tested at its own settings: a run takes about {durations.text(takes_s[name])}, "
         "which is too much of so short a campaign"
         for name in left_out
     ]
-    originals = (_original(target, target.name in twins) for target in plan.targets if target.name not in left_out)
-    shared = (_with_share(twin, FAST_TIMES * takes_s[name] / takes_s[twin.name]) for name, twin in twins.items())
+    originals = (_original(target, target.name in variants) for target in plan.targets if target.name not in left_out)
+    shared = (
+        _with_share(variant, FAST_TIMES * takes_s[name] / takes_s[variant.name]) for name, variant in variants.items()
+    )
     return replace(plan, targets=(*shared, *originals)), notices
 
 
-def _has_twin_by_default(target: Target) -> bool:
+def _has_variant_by_default(target: Target) -> bool:
     return target.expect != VIOLATION and not registry.is_simulated(target.system_name)
 
 
@@ -89,9 +93,9 @@ def _too_long(takes_s: dict[str, float], length_s: float) -> Iterator[str]:
             yield name
 
 
-def _original(target: Target, has_twin: bool) -> Target:
+def _original(target: Target, has_fast_variant: bool) -> Target:
     """A target without a twin gets as much time as it would with one."""
-    return target if has_twin else _with_share(target, FAST_TIMES + 1)
+    return target if has_fast_variant else _with_share(target, FAST_TIMES + 1)
 
 
 def _with_share(target: Target, times: float) -> Target:

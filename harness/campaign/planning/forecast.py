@@ -32,8 +32,8 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
-from onethrone.nemesis.faults import BACKENDS, KINDS, default_kinds
-from onethrone.nemesis.kinds.backends import RESOLVER
+from onethrone.nemesis.fault_types.backends import RESOLVER
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, default_fault_types
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -51,8 +51,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
     """The kinds in each of its fault sets.  The campaign leaves out those that its hosts turn out to lack."""
     left_out: dict[str, str]
     """The kinds of these sets that it cannot have, each with the reason."""
-    judged: list[str]
-    unjudged: dict[str, str]
+    checked: list[str]
+    unchecked: dict[str, str]
     """The promises that cannot make one of its runs fail, each with the reason."""
     stores: int | None = None
     """With a lease, how many of its servers are the store.  The others are candidates."""
@@ -115,7 +115,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
     has_lease = registry.is_lease(target.system)
     election = THROUGH_LEASE if has_lease else AMONG_SERVERS
     fault_sets, left_out = _fault_sets(plan, target, run)
-    unjudged = run_schedule.untestable(run, system_of(run), ensemble_of(run)).promises if run else {}
+    unchecked = run_schedule.untestable(run, system_of(run), ensemble_of(run)).guarantees if run else {}
     return TargetForecast(
         target.name,
         runs,
@@ -125,46 +125,56 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         servers=sorted(set().union(*sizes.values())),
         fault_sets=fault_sets,
         left_out=left_out,
-        judged=[promise for promise in catalog.promises_of(election) if promise not in unjudged],
-        unjudged=unjudged,
+        checked=[guarantee for guarantee in catalog.guarantees_of(election) if guarantee not in unchecked],
+        unchecked=unchecked,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon(run, set().union(*fault_sets.values())) if run else [],
         per_lab=not plan.hosts.jobs and any(sizes[ensemble] for ensemble in plans.local_ensembles(plan)),
     )
 
 
-def _uncommon(run: Plan, kinds: set[str]) -> list[str]:
+def _uncommon(run: Plan, fault_types: set[str]) -> list[str]:
     system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
     usual_host |= {RESOLVER.name: ""} if is_lab(host_spec(run.hosts)) else {}
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system, run)
-    return [kind for kind in run_schedule.impossible_kinds(system, capabilities) if kind in kinds]
+    return [
+        fault_type
+        for fault_type in run_schedule.impossible_fault_types(system, capabilities)
+        if fault_type in fault_types
+    ]
 
 
 def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[dict[str, list[str]], dict[str, str]]:
     """The kinds that remain of each fault set, and those that remain in none, each with the reason."""
-    impossible, usual = {}, default_kinds()
+    impossible, usual = {}, default_fault_types()
     if run is not None:
         system = system_of(run)
         impossible = dict.fromkeys(plan.hosts.unsupported_faults, plans.HOSTS_CANNOT)
-        impossible |= run_schedule.impossible_kinds(system, run_schedule.perfect_capabilities(host_names(run), system))
-        usual = run_schedule.usual_kinds(system, plans.can_make_spares(run))
+        impossible |= run_schedule.impossible_fault_types(
+            system, run_schedule.perfect_capabilities(host_names(run), system)
+        )
+        usual = run_schedule.usual_fault_types(system, plans.can_make_spares(run))
     unsupported = plans.unsupported_faults(plan, target) | impossible
     wanted = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     remaining = {
-        name: [kind for kind in kinds if kind not in (unsupported if plan.fault_sets[name] else impossible)]
-        for name, kinds in wanted.items()
+        name: [
+            fault_type
+            for fault_type in fault_types
+            if fault_type not in (unsupported if plan.fault_sets[name] else impossible)
+        ]
+        for name, fault_types in wanted.items()
     }
     gone = set().union(*wanted.values()).difference(*remaining.values())
-    return remaining, {kind: unsupported[kind] for kind in KINDS if kind in gone}
+    return remaining, {fault_type: unsupported[fault_type] for fault_type in FAULT_TYPES if fault_type in gone}
 
 
 def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
     """By target, what its runs on hosts cannot test."""
     targets = (_of_target(plan, target, 0, 0, 0) for target in plan.targets)
-    return {target.name: Untestable(target.left_out, target.unjudged) for target in targets}
+    return {target.name: Untestable(target.left_out, target.unchecked) for target in targets}
 
 
-def kinds(plan: CampaignPlan) -> dict[str, list[str]]:
+def fault_types(plan: CampaignPlan) -> dict[str, list[str]]:
     """By target, the kinds of fault that its runs draw from."""
     fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
     return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
@@ -203,14 +213,14 @@ def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
     sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
     size = f"{sizes} servers" if target.stores is None else f"{sizes} candidates, {plural(target.stores, 'store')}"
     faults = plural(len(set().union(*target.fault_sets.values())), "kind")
-    yield f"{size}, {faults} of fault, {plural(len(target.judged), 'promise')}"
+    yield f"{size}, {faults} of fault, {plural(len(target.checked), 'promise')}"
     if target.uncommon:
         yield f"only if the hosts can do them, and many cannot: {', '.join(target.uncommon)}"
     if verbose:
-        yield from (f"fault set {name}: {', '.join(kinds)}" for name, kinds in target.fault_sets.items())
+        yield from (f"fault set {name}: {', '.join(fault_types)}" for name, fault_types in target.fault_sets.items())
         yield from (f"without {line}" for line in _by_reason(target.left_out))
-        yield f"judges: {', '.join(target.judged) or 'nothing'}"
-        yield from (f"does not judge {line}" for line in _by_reason(target.unjudged))
+        yield f"judges: {', '.join(target.checked) or 'nothing'}"
+        yield from (f"does not judge {line}" for line in _by_reason(target.unchecked))
 
 
 def describe(expected: Forecast, *, verbose: bool = False) -> Iterator[str]:

@@ -26,12 +26,12 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
-from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_kinds
+from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_fault_types
 from onethrone.harness.series.child import last_line
 from onethrone.harness.series.runner import JOURNAL, RUNS, Series
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.nemesis.faults import BACKENDS, KINDS
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule
 
 USUALLY_S = 10.0
@@ -71,19 +71,19 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
             with open_cluster(runs[0], Progress(quiet=True)) as cluster:
                 seen[ports] = {host: cluster.capabilities[host] for host in cluster.servers}
         for run in runs:
-            kinds = run.nemesis.kinds or usual_kinds(system)
-            reasons = dict(_lacking(kinds, seen[ports]))
-            if len(reasons) == len(set(kinds)):
+            fault_types = run.nemesis.faults or usual_fault_types(system)
+            reasons = dict(_lacking(fault_types, seen[ports]))
+            if len(reasons) == len(set(fault_types)):
                 raise UsageError("\n".join(reasons.values()), remedy="Leave out the fault set that has only these.")
             lacking |= reasons
     return lacking
 
 
-def _lacking(kinds: Sequence[str], capabilities: Capabilities) -> Iterator[tuple[str, str]]:
-    for kind in kinds:
+def _lacking(fault_types: Sequence[str], capabilities: Capabilities) -> Iterator[tuple[str, str]]:
+    for fault_type in fault_types:
         for host, of_host in capabilities.items():
-            if why := KINDS[kind].why_not({**dict.fromkeys(BACKENDS, ""), **of_host}):
-                yield kind, f"{host} cannot do {kind}: {why}"
+            if why := FAULT_TYPES[fault_type].why_not({**dict.fromkeys(BACKENDS, ""), **of_host}):
+                yield fault_type, f"{host} cannot do {fault_type}: {why}"
 
 
 def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None]) -> None:
@@ -91,9 +91,11 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
 
     Raises UsageError with every target whose servers do not start.  Only the folders of such runs stay in `results`.
     """
-    errors, with_twin = [], {target.twin_of for target in plan.targets}
+    errors, with_fast_variant = [], {target.fast_variant_of for target in plan.targets}
     for ensemble in dict.fromkeys(plan.hosts.ensembles):
-        for target in (target for target in plan.targets if target.name not in with_twin):  # the twin stands for both
+        for target in (
+            target for target in plan.targets if target.name not in with_fast_variant
+        ):  # the twin stands for both
             if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:

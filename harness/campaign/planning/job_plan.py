@@ -11,8 +11,8 @@ from onethrone.harness.campaign.planning.swarm import takes_long
 from onethrone.harness.plan import thresholds
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.nemesis.faults import BACKENDS, KINDS
-from onethrone.nemesis.kinds.backends import POWER
+from onethrone.nemesis.fault_types.backends import POWER
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.member_rounds import SPARES
 from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import ScheduleError
@@ -23,7 +23,7 @@ LONG_S = 25.0
 
 def plan_of(plan: CampaignPlan, job: Job) -> Plan:
     """The plan of a job's run."""
-    run = _with_whole_storm(plan, job)
+    run = _with_all_scenarios(plan, job)
     if not job.scenarios:
         return run
     if job.has_spares:
@@ -40,31 +40,34 @@ def extra_s(plan: CampaignPlan, job: Job) -> float:
 
 
 def can_lower_thresholds(plan: CampaignPlan, job: Job) -> bool:
-    return not thresholds.why_not(_with_whole_storm(plan, job))
+    return not thresholds.why_not(_with_all_scenarios(plan, job))
 
 
 def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
     """Those that a job can be given, and whether each needs spare hosts.  Random faults are part of every run."""
-    run = _with_whole_storm(plan, job)
+    run = _with_all_scenarios(plan, job)
     without = _possible(plan, run)
     return {name: name not in without for name in _possible(plan, _with_spares(run)) if name != random_faults.name}
 
 
-def _with_whole_storm(plan: CampaignPlan, job: Job) -> Plan:
+def _with_all_scenarios(plan: CampaignPlan, job: Job) -> Plan:
     hosts = hosts_of(plan, job.worker, job.servers)
     run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
     return run.with_key("ensemble.bug", job.bug).with_key(thresholds.KEY, job.low_thresholds or None)
 
 
 def _with_spares(run: Plan) -> Plan:
-    if run.nemesis.kinds or not can_make_spares(run):
+    if run.nemesis.faults or not can_make_spares(run):
         return run_schedule.with_spares(run)
     return run.with_key("hosts.spares", SPARES)
 
 
 def _possible(plan: CampaignPlan, run: Plan) -> list[str]:
     """The hosts are taken to have every back end that their check did not miss, but no power command."""
-    lacking = {POWER, *(backend for kind in plan.hosts.unsupported_faults for backend in KINDS[kind].backends)}
+    lacking = {
+        POWER,
+        *(backend for fault_type in plan.hosts.unsupported_faults for backend in FAULT_TYPES[fault_type].backends),
+    }
     host = {name: HOSTS_CANNOT if backend in lacking else "" for name, backend in BACKENDS.items()}
     system = system_of(run)
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system, run)

@@ -41,15 +41,16 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, custom, generator, run_length, toml_document, trust
+from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.options import (
     DAY_S,
     WEEK_S,
-    BoundsPlan,
+    DeadlinesPlan,
     EnsemblePlan,
     HealAfter,
+    LimitsPlan,
     MaxDown,
     NemesisPlan,
     Seed,
@@ -72,14 +73,14 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
 from onethrone.nemesis import member_rounds
-from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
+from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types, fault_type_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.node import bugs
 
 PLAN = "campaign.toml"
 """The plan in a campaign's folder."""
 
-VALID, VIOLATION = "valid", "violation"
+PASSED, VIOLATION = "passed", "violation"
 """What a target may expect."""
 
 NAME_MAX, SHARE_MAX = 40, 1000
@@ -97,14 +98,14 @@ READY_MADE: FaultSets = {
     "network": ("partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"),
     "time": ("clock", "pause", "kill"),
     "refusals": ("refuse",),
-    "members": (*member_rounds.MEMBER_KINDS, "kill", "pause", "partition"),
+    "members": (*member_rounds.MEMBERSHIP_FAULT_TYPES, "kill", "pause", "partition"),
 }
 """The fault sets that a target may name if its plan defines none."""
 FOR_LEASES = ("all", "crashes", "network", "time", "refusals")
 """The default fault sets of candidates, which have no scenarios.  Among other faults, an overlap after a silent cut
 would hide one after a refusal."""
 
-Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
+ProcessDeadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
 
 class HostsSection(msgspec.Struct, frozen=True):
@@ -153,16 +154,17 @@ class Target(msgspec.Struct, frozen=True):
     """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
     speedup: Speedup | None = None
     """The factor by which its timeouts are divided.  None: 1, and a new campaign adds a fast twin (`fast_targets`)."""
-    twin_of: str | None = None
+    fast_variant_of: str | None = None
     """For a fast twin, the name of its original.  A short campaign lacks that target."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
-    promises: tuple[str, ...] | None = None
+    guarantees: tuple[str, ...] | None = None
     """Custom promises."""
     known_limits: tuple[KnownLimit, ...] | None = None
-    bounds: BoundsPlan = BoundsPlan()
-    expect: str = VALID
-    """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
+    deadlines: DeadlinesPlan = DeadlinesPlan()
+    limits: LimitsPlan = LimitsPlan()
+    expect: str = PASSED
+    """The expected result of its runs: "passed", or "violation" if they are meant to fail."""
 
     @property
     def is_fast(self) -> bool:
@@ -172,7 +174,7 @@ class Target(msgspec.Struct, frozen=True):
     @property
     def original(self) -> str:
         """The name under which its runs at the user's own settings count."""
-        return self.twin_of or (f"{self.name}+own" if self.is_fast else self.name)
+        return self.fast_variant_of or (f"{self.name}+own" if self.is_fast else self.name)
 
     @property
     def system_name(self) -> str:
@@ -193,18 +195,18 @@ class Canary(msgspec.Struct, frozen=True):
         msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
 
 
-class Deadlines(msgspec.Struct, frozen=True):
+class ProcessDeadlines(msgspec.Struct, frozen=True):
     """Seconds after which a child process is stopped."""
 
-    hosts_s: Deadline = 180.0
+    hosts_s: ProcessDeadline = 180.0
     """To create, inspect and connect the hosts."""
-    slack_s: Deadline = 60.0
+    slack_s: ProcessDeadline = 60.0
     """Added to the planned length of each phase of a run."""
-    end_s: Deadline = 60.0
+    end_s: ProcessDeadline = 60.0
     """From SIGTERM, after which a run heals its hosts and is judged, to SIGKILL."""
-    judge_s: Deadline = 600.0
-    replay_s: Deadline = 600.0
-    shrink_s: Deadline = 600.0
+    check_s: ProcessDeadline = 600.0
+    replay_s: ProcessDeadline = 600.0
+    shrink_s: ProcessDeadline = 600.0
 
 
 class Shrink(msgspec.Struct, frozen=True):
@@ -263,7 +265,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """Whether runs lower the thresholds that their systems state.  None: half of them do."""
     canary: Canary = Canary()
     shrink: Shrink = Shrink()
-    deadlines: Deadlines = Deadlines()
+    deadlines: ProcessDeadlines = ProcessDeadlines()
     budget: Budget = Budget()
     retention: Retention = Retention()
     notify: Notify = Notify()
@@ -284,7 +286,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         """The targets, and the originals that the plan lacks.  Only confirmations count for those (`fast_findings`)."""
         names = {target.name for target in self.targets}
         lacking = {target.original: target for target in self.targets if target.original not in names}
-        own = {"speedup": None, "twin_of": None, "limit_s": None}
+        own = {"speedup": None, "fast_variant_of": None, "limit_s": None}
         return *self.targets, *(msgspec.structs.replace(fast, name=name, **own) for name, fast in lacking.items())
 
     def target(self, name: str) -> Target:
@@ -469,10 +471,14 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
             system, {host: system.server(host).unsupported_faults for host in host_names(run)}
         )
         if not run.hosts.simulated and (why := checks.why_fixed_members(run, system)):
-            reasons = dict.fromkeys(member_rounds.MEMBER_KINDS, why) | reasons
+            reasons = dict.fromkeys(member_rounds.MEMBERSHIP_FAULT_TYPES, why) | reasons
         if system.profile().lease and _has_default_fault_sets(plan):
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
-            not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]
+            not_for_candidates = [
+                fault_type
+                for fault_type in default_fault_types()
+                if DefaultUse.CANDIDATES not in FAULT_TYPES[fault_type].default_use
+            ]
             reasons = dict.fromkeys(not_for_candidates, why) | reasons
     return reasons
 
@@ -492,16 +498,18 @@ def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
 def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: str, seed: int, name: str) -> Plan:
     """The plan of one run on hosts."""
     run = _run_with_any_faults(plan, hosts, target)
-    kinds = plan.fault_sets[fault_set]
-    unsupported = _unsupported(plan, run) if kinds else {}
-    kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
-    if hosts.names and _has_changes(kinds):
+    fault_types = plan.fault_sets[fault_set]
+    unsupported = _unsupported(plan, run) if fault_types else {}
+    fault_types = (
+        tuple(fault_type for fault_type in fault_types if fault_type not in unsupported) or fault_types
+    )  # none at all would mean every kind
+    if hosts.names and _has_changes(fault_types):
         run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
-    return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
+    return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, faults=fault_types))
 
 
-def _has_changes(kinds: Collection[str]) -> bool:
-    return any(kind in member_rounds.MEMBER_KINDS for kind in kinds)
+def _has_changes(fault_types: Collection[str]) -> bool:
+    return any(fault_type in member_rounds.MEMBERSHIP_FAULT_TYPES for fault_type in fault_types)
 
 
 def can_make_spares(run: Plan) -> bool:
@@ -534,9 +542,10 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
             never=tuple(name for name in plan.hosts.never if name in hosts.names),
         ),
         workload=target.workload,
-        promises=target.promises,
+        guarantees=target.guarantees,
         known_limits=target.known_limits,
-        bounds=target.bounds,
+        deadlines=target.deadlines,
+        limits=target.limits,
     )
 
 
@@ -579,7 +588,7 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
 def _default_fault_sets(target: Target) -> FaultSets:
     """Its fault sets in a plan that defines none."""
     names = target.fault_sets or (FOR_LEASES if registry.is_lease(target.system) else ("all",))
-    return {name: kinds for name, kinds in READY_MADE.items() if name in names}
+    return {name: fault_types for name, fault_types in READY_MADE.items() if name in names}
 
 
 def system_label(system: str) -> str:
@@ -605,8 +614,8 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSe
         unsupported = set(unsupported_faults(plan, target))
     except UsageError:  # `_wrong_workers` names it
         return target
-    left = {name: set(kinds) - unsupported for name, kinds in offered.items()}
-    whole = [name for name, kinds in offered.items() if unsupported.isdisjoint(kinds)]
+    left = {name: set(fault_types) - unsupported for name, fault_types in offered.items()}
+    whole = [name for name, fault_types in offered.items() if unsupported.isdisjoint(fault_types)]
     useful = tuple(
         name for name in left if name in whole or (left[name] and not any(left[name] <= left[other] for other in whole))
     )
@@ -620,7 +629,7 @@ def _fitted(plan: CampaignPlan, target: Target) -> Target:
     if run is None or run.time.limit_s or target.is_fast or registry.is_lease(target.system):  # theirs are long enough
         return target
     system = system_of(run)
-    recovery_s = generator.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
+    recovery_s = generated_schedule.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
     default_s = time_limit_s(run, system)
     length_s = min(max(default_s, 10.0 * math.ceil(RECOVERIES_PER_RUN * recovery_s / 10)), WEEK_S)
     while length_s < DAY_S and _why_too_short(run.replace(time=TimePlan(limit_s=length_s))):
@@ -678,9 +687,11 @@ def _wrong_names(plan: CampaignPlan) -> list[Problem]:
         problems.append(Problem("", "length", str(error).lstrip()))
     if not plan.fault_sets:
         problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
-    for fault_set, kinds in plan.fault_sets.items():
+    for fault_set, fault_types in plan.fault_sets.items():
         problems += [
-            Problem("fault_sets", fault_set, f"there is no {k!r}{kind_hint(k)}") for k in kinds if k not in KINDS
+            Problem("fault_sets", fault_set, f"there is no {k!r}{fault_type_hint(k)}")
+            for k in fault_types
+            if k not in FAULT_TYPES
         ]
     names = [target.name for target in plan.targets]
     problems += [
@@ -704,8 +715,8 @@ def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Probl
         problems.append(Problem(table, "name", f"{target.name!r} is not {_A_NAME}"))
     if not target.servers:
         problems.append(Problem(table, "servers", "give at least one size"))
-    if target.expect not in (VALID, VIOLATION):
-        problems.append(Problem(table, "expect", f"{VALID!r} or {VIOLATION!r}, not {target.expect!r}"))
+    if target.expect not in (PASSED, VIOLATION):
+        problems.append(Problem(table, "expect", f"{PASSED!r} or {VIOLATION!r}, not {target.expect!r}"))
     return [
         *problems,
         *(
@@ -736,9 +747,9 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
     problems += [
-        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{kind_hint(kind)}")
-        for kind in plan.hosts.unsupported_faults
-        if kind not in KINDS
+        Problem("hosts", "unsupported_faults", f"there is no {fault_type!r}{fault_type_hint(fault_type)}")
+        for fault_type in plan.hosts.unsupported_faults
+        if fault_type not in FAULT_TYPES
     ]
     problems += address_problems(plan.hosts.network, plan.hosts.addresses, seen)
     return problems
@@ -751,7 +762,9 @@ def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
 
 def _wrong_custom_code(target: Target, number: int) -> Iterator[Problem]:
     table = f"targets {number}"
-    references: list[tuple[str, custom.Kind, str]] = [("promises", "promise", text) for text in target.promises or ()]
+    references: list[tuple[str, custom.Kind, str]] = [
+        ("guarantees", "guarantee", text) for text in target.guarantees or ()
+    ]
     references += [("workload", "workload", client)] if (client := target.workload.custom_client) else []
     for key, kind, reference in references:
         try:
@@ -772,9 +785,11 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
         for fault_set in fault_sets_of(plan, target)
         if fault_set in plan.fault_sets
     }
-    valid_sets = {fault_set: kinds for fault_set, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {
-        "": ()
-    }
+    valid_sets = {
+        fault_set: fault_types
+        for fault_set, fault_types in named.items()
+        if all(fault_type in FAULT_TYPES for fault_type in fault_types)
+    } or {"": ()}
     reduced = msgspec.structs.replace(plan, fault_sets=valid_sets)
     for hosts in host_plans or [HostsPlan(simulated=servers) for servers in target.servers]:
         for fault_set in valid_sets:
@@ -797,7 +812,7 @@ def _too_slow(plan: CampaignPlan) -> Iterator[Problem]:
 
 def _why_too_short(run: Plan) -> str:
     try:
-        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), set())
+        run_schedule.generate(run.replace(nemesis=NemesisPlan()), system_of(run), set())
     except UsageError as error:
         return error.message
     return ""

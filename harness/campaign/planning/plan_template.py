@@ -96,7 +96,7 @@ max_notification_interval_ms = 1000
 # system = {{ onethrone = {{ tick_ms = 300 }} }}
 # ensemble = {{ observers = ["n5"] }}
 # workload = {{ workers = 3, rate_per_s = 50.0 }}             # what clients do; the rate of all together
-# bounds = {{ convergence_s = 0.0, stepping_down_s = 0.0 }}   # seconds; 0 is the bound that the system claims
+# deadlines = {{ convergence_s = 0.0, stepping_down_s = 0.0 }}   # seconds; 0 keeps the system's own deadline
 #
 # [[targets]]                                                  # a planted bug, to test the harness itself
 # name = "planted"
@@ -125,7 +125,7 @@ limit_s = 1800.0              # for each failure
 hosts_s = 180.0               # to make, check and connect the hosts
 slack_s = 60.0                # beyond the planned length of a run
 end_s = 60.0                  # from SIGTERM to SIGKILL
-judge_s = 600.0
+check_s = 600.0
 replay_s = 600.0
 shrink_s = 600.0
 

@@ -31,11 +31,11 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from onethrone.harness.campaign.journal import Job
-from onethrone.nemesis.member_rounds import MEMBER_KINDS
+from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES
 from onethrone.nemesis.scenarios import SCENARIOS
 
 SCENARIOS_PER_RUN = 4
-WHOLE_STORM_EVERY = 7
+ALL_SCENARIOS_EVERY = 7
 """A prime, so that these runs go through all setups."""
 OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
 """The factors of rules 3, 4 and 6."""
@@ -43,7 +43,7 @@ OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
 
 def takes_long(name: str) -> bool:
     """Whether a scenario takes tens of seconds.  A change of members does, since systems make the next one wait."""
-    return name in SCENARIOS and (SCENARIOS[name].lasts_long or SCENARIOS[name].introduces == MEMBER_KINDS)
+    return name in SCENARIOS and (SCENARIOS[name].lasts_long or SCENARIOS[name].introduces == MEMBERSHIP_FAULT_TYPES)
 
 
 class Trial(NamedTuple):
@@ -62,13 +62,13 @@ class Swarm:
         self._reached: Counter[Trial] = Counter()
         self._misses: Counter[Trial] = Counter()
 
-    def choose(self, job: Job, possible: Iterable[str], *, has_fast_twin: bool = False) -> tuple[str, ...]:
+    def choose(self, job: Job, possible: Iterable[str], *, has_fast_variant: bool = False) -> tuple[str, ...]:
         """The scenarios of a new job; none for the whole storm.  Its seed breaks ties, so combinations vary."""
-        names = list(possible) if (self._planned - has_fast_twin) % WHOLE_STORM_EVERY else []
+        names = list(possible) if (self._planned - has_fast_variant) % ALL_SCENARIOS_EVERY else []
         random.Random(f"swarm {job.seed}").shuffle(names)
         names.sort(
             key=lambda name: (
-                (1 + self._attention(name, job)) * (RACE if has_fast_twin and SCENARIOS[name].is_race else 1)
+                (1 + self._attention(name, job)) * (RACE if has_fast_variant and SCENARIOS[name].is_race else 1)
             )
         )
         long = [name for name in names if takes_long(name)]

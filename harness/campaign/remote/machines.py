@@ -283,7 +283,7 @@ class Machines:
         self._machines: dict[str, Machine] = {}
         self._listing: Future[list[str]] | None = None
         self._list_at = 0.0
-        self._is_cut_off = False
+        self._is_unreachable = False
 
     def __iter__(self) -> Iterator[Machine]:
         return iter(self._machines.values())
@@ -301,8 +301,8 @@ class Machines:
 
     def _on_listing(self, link: _Link, listing: Future[list[str]]) -> None:
         error = listing.exception()
-        if bool(error) != self._is_cut_off:
-            self._is_cut_off = bool(error)
+        if bool(error) != self._is_unreachable:
+            self._is_unreachable = bool(error)
             self._on_change(f"the cluster at {self._scheduler}", _describe(error) if error else "")
         names = set() if error else set(listing.result())
         for name in self._machines.keys() - names:

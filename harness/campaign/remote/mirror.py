@@ -110,7 +110,7 @@ def _files_in(text: str) -> list[Path]:
 
 def _modules(plan: CampaignPlan) -> Iterator[Path]:
     """The user's modules that loading the plan has imported: those here, or beside a file that it names."""
-    references = [text for each in plan.targets for text in (*(each.promises or ()), each.workload.custom_client)]
+    references = [text for each in plan.targets for text in (*(each.guarantees or ()), each.workload.custom_client)]
     named = [Path(file) for text in references if (file := text.rpartition(":")[0]).endswith(".py")]
     yield from named
     theirs = [Path.cwd(), *(next(up for up in file.parents if not (up / "__init__.py").exists()) for file in named)]

@@ -161,14 +161,14 @@ class JobRunner:
     def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
         if job.ending is None:
             job.ending = code, job.child.why
-            job.child = self._launcher.judge(folder, *job.ending)
+            job.child = self._launcher.start_check(folder, *job.ending)
             return
         if outcome := outcomes.load(folder):  # without one, the controller judges the run
             self._pool.finished(outcome.starved)
             if outcome.harness and not outcome.folder:
                 self._hand_back(folder, outcome.harness[0].why)
                 return
-            if outcome.harness and not outcome.invalid:
+            if outcome.harness and not outcome.failed:
                 self._back_off(outcome.harness[0].why)
             else:
                 self._failures_in_a_row = 0
@@ -215,8 +215,8 @@ def check(campaign: Path) -> int:
 
     try:
         plan = lab_plan(_decode((campaign / PLAN).read_text(encoding="utf-8"), CampaignPlan))
-        for kind, why in host_check.check(plan, lambda _: None).items():
-            if kind not in plan.hosts.unsupported_faults:
+        for fault_type, why in host_check.check(plan, lambda _: None).items():
+            if fault_type not in plan.hosts.unsupported_faults:
                 raise UsageError(why, remedy="To leave that kind out everywhere, add it to [hosts] unsupported_faults.")
         host_check.start_systems(plan, campaign / "check", lambda _: None)
     except (UsageError, HarnessError) as error:

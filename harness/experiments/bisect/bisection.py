@@ -75,7 +75,7 @@ class Bisection(msgspec.Struct, kw_only=True):
     source: str
     """The run, or the schedule, that was given."""
     system: str
-    promise: str
+    guarantee: str
     hosts: str
     runs_per_release: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)] = msgspec.field(name="asked")
     """Runs of each release that is tried."""
@@ -89,7 +89,7 @@ class Bisection(msgspec.Struct, kw_only=True):
     def state(self, release: Release) -> State:
         if len(release.runs) < self.runs_per_release and not release.skipped:
             return "untried"
-        if release.count("broken") or release.version == self.failed:
+        if release.count("violated") or release.version == self.failed:
             return "bad"
         return "good" if release.count("held") == len(release.runs) and not release.skipped else "unknown"
 
@@ -119,8 +119,10 @@ class Bisection(msgspec.Struct, kw_only=True):
         """The answer from the runs so far.  It is final when `next` returns None."""
         transitions, states = changes(self.states), self.states
         if len(transitions) > 1:
-            judged = [f"{r.version} is {s}" for r, s in zip(self.releases, states, strict=True) if s in ("bad", "good")]
-            return BisectAnswer(f"No single release made the difference: {', '.join(judged)}")
+            decided = [
+                f"{r.version} is {s}" for r, s in zip(self.releases, states, strict=True) if s in ("bad", "good")
+            ]
+            return BisectAnswer(f"No single release made the difference: {', '.join(decided)}")
         if not transitions:
             return BisectAnswer(self._unchanged(states))
         (before, after), fixed = transitions[0], states[transitions[0].before] == "bad"
@@ -134,20 +136,20 @@ class Bisection(msgspec.Struct, kw_only=True):
             )
         behavior = "breaks" if fixed else "holds"
         return BisectAnswer(
-            f"{self.system} {new} is the {kind} release: {self.promise} {behavior} up to {old}", new, kind, sure
+            f"{self.system} {new} is the {kind} release: {self.guarantee} {behavior} up to {old}", new, kind, sure
         )
 
     def _unchanged(self, states: Sequence[State]) -> str:
         if "bad" in states:
-            return f"No change: {self.promise} breaks in every release that was tried and judged"
+            return f"No change: {self.guarantee} breaks in every release that was tried and judged"
         if "good" in states:
-            return f"No change: {self.promise} holds in every release that was tried and judged"
+            return f"No change: {self.guarantee} holds in every release that was tried and judged"
         return "No release could be judged"
 
     def _confidence(self, good: Release) -> float:
         bad = [release for release in self.releases if self.state(release) == "bad"]
-        broken, held = (sum(release.count(outcome) for release in bad) for outcome in ("broken", "held"))
-        return round(1 - miss_probability(broken, broken + held, good.count("held")), 3)
+        violated, held = (sum(release.count(outcome) for release in bad) for outcome in ("violated", "held"))
+        return round(1 - miss_probability(violated, violated + held, good.count("held")), 3)
 
     def to_dict(self) -> dict[str, Any]:
         """The object in `bisect.json`: with the answer and each release's state, for other programs."""
@@ -161,7 +163,7 @@ def load(folder: Path) -> Bisection:
     """Raises UsageError."""
     file = folder / FILE
     try:
-        return msgspec.json.decode(files.read(file), type=Bisection)
+        return msgspec.json.decode(files.read_saved(file), type=Bisection)
     except OSError as error:
         raise UsageError(f"{file}: there is no bisection to resume: {error.strerror}") from None
     except JSON_ERRORS as error:
@@ -173,7 +175,7 @@ def rows(bisection: Bisection) -> list[Row]:
     tried: dict[State, list[Release]] = {"bad": [], "good": [], "unknown": [], "untried": []}
     for release in bisection.releases:
         tried[bisection.state(release)].append(release)
-    bad = (f"{each.version} ({each.count('broken')} of {plural(len(each.runs), 'run')})" for each in tried["bad"])
+    bad = (f"{each.version} ({each.count('violated')} of {plural(len(each.runs), 'run')})" for each in tried["bad"])
     good = (
         f"{', '.join(release.version for release in tried['good'])} ({plural(bisection.runs_per_release, 'run')} each)"
     )

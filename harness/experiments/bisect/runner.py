@@ -27,7 +27,7 @@ from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
-from onethrone.harness.runs.elections.first_act import NoAct
+from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Request, Series, with_schedule
@@ -68,8 +68,8 @@ class BisectRunner:
             while (release := self.bisection.next()) is not None:
                 try:
                     self._try(release, work)
-                except (UnavailableProgram, NoAct) as error:
-                    release.skipped = error.brief if isinstance(error, NoAct) else error.message
+                except (UnavailableProgram, NoWorkReported) as error:
+                    release.skipped = error.brief if isinstance(error, NoWorkReported) else error.message
                     self._log(f"{release.version} is skipped: {release.skipped}")
                     self._update()
                 self._progress.announce(f"{release.version} is {self.bisection.state(release)}")
@@ -119,7 +119,7 @@ class BisectRunner:
         if not is_counted:
             self._log(f"{release.version}: a run was starved, and is repeated")
             return
-        messages = {"broken": f"{self.bisection.promise} is broken", "held": f"{self.bisection.promise} holds"}
+        messages = {"violated": f"{self.bisection.guarantee} is broken", "held": f"{self.bisection.guarantee} holds"}
         number, last = f"run {len(release.runs)} of {self.bisection.runs_per_release}", release.runs[-1]
         self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'unknown: {last.summary}')}")
 
@@ -127,10 +127,10 @@ class BisectRunner:
         """Those that count."""
         repeats = self.bisection.runs_per_release
         for record in self._series.records:
-            run = _release_run(record, self.bisection.promise)
-            if record.name != release.version or (record.interrupted and run.outcome != "broken"):
+            run = _release_run(record, self.bisection.guarantee)
+            if record.name != release.version or (record.interrupted and run.outcome != "violated"):
                 continue
-            if record.starved and run.outcome != "broken" and repeats:
+            if record.starved and run.outcome != "violated" and repeats:
                 repeats -= 1
             else:
                 yield run
@@ -142,12 +142,12 @@ class BisectRunner:
         self._series.publish(FILE, self.bisection.to_dict(), lambda: render(self.bisection))
 
 
-def _release_run(record: RunRecord, promise: str) -> ReleaseRun:
-    outcome = record.outcome(promise)
-    needs_leader = catalog.is_liveness(promise) and promise in catalog.promises_of(AMONG_SERVERS)
+def _release_run(record: RunRecord, guarantee: str) -> ReleaseRun:
+    outcome = record.outcome(guarantee)
+    needs_leader = catalog.is_liveness(guarantee) and guarantee in catalog.guarantees_of(AMONG_SERVERS)
     if record.failure and not record.has_faults and needs_leader:
         outcome = "unknown"  # servers that never came up say nothing about what the schedule does to them
-    return ReleaseRun(outcome, record.run, record.summary if outcome == "broken" else record.error or record.summary)
+    return ReleaseRun(outcome, record.run, record.summary if outcome == "violated" else record.error or record.summary)
 
 
 _PAGE = StandalonePage("onethrone.harness.experiments.bisect", "page.html", "page.css")

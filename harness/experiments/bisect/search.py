@@ -14,7 +14,7 @@ A violation proves that a release is bad, but a bad release may pass a few runs 
 all bad releases fail at the same rate, and estimates it from their runs with a uniform prior. The number of failures in
 further runs then has a beta-binomial distribution.
 
->>> round(miss_probability(broken=3, runs=3, clean=3), 3)
+>>> round(miss_probability(violated=3, runs=3, clean=3), 3)
 0.029
 """
 
@@ -37,8 +37,8 @@ class Change(NamedTuple):
 
 def changes(states: Sequence[State]) -> list[Change]:
     """Where a good release follows a bad one, or a bad one a good one."""
-    judged = [index for index, state in enumerate(states) if state in ("bad", "good")]
-    return [Change(*pair) for pair in pairwise(judged) if states[pair[0]] != states[pair[1]]]
+    decided = [index for index, state in enumerate(states) if state in ("bad", "good")]
+    return [Change(*pair) for pair in pairwise(decided) if states[pair[0]] != states[pair[1]]]
 
 
 def next_to_try(states: Sequence[State]) -> int | None:
@@ -54,9 +54,9 @@ def next_to_try(states: Sequence[State]) -> int | None:
         before, after = transitions[0]
         between = [index for index in untried if before < index < after]
         return min(between, key=lambda index: abs(2 * index - before - after), default=None)
-    judged = [index for index, state in enumerate(states) if state in ("bad", "good")]
-    newer = [index for index in untried if not judged or index > judged[-1]]
-    older = [index for index in untried if judged and index < judged[0]]
+    decided = [index for index, state in enumerate(states) if state in ("bad", "good")]
+    newer = [index for index in untried if not decided or index > decided[-1]]
+    older = [index for index in untried if decided and index < decided[0]]
     return newer[-1] if newer else older[0] if older else None
 
 
@@ -75,6 +75,6 @@ def releases_left(states: Sequence[State]) -> int:
     return ends + (states.count("untried") - ends).bit_length()
 
 
-def miss_probability(broken: int, runs: int, clean: int) -> float:
-    """The probability that a bad release passes `clean` runs, if bad releases failed in `broken` of `runs`."""
-    return math.prod(((runs - broken + 1 + passed) / (runs + 2 + passed) for passed in range(clean)), start=1.0)
+def miss_probability(violated: int, runs: int, clean: int) -> float:
+    """The probability that a bad release passes `clean` runs, if bad releases failed in `violated` of `runs`."""
+    return math.prod(((runs - violated + 1 + passed) / (runs + 2 + passed) for passed in range(clean)), start=1.0)

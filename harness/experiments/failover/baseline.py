@@ -94,11 +94,11 @@ def _name(system: str) -> list[str]:
 
 def _compare(row: FailoverRow, baseline: FailoverRow, metric: Metric, alpha: float) -> Comparison:
     new, old = sample(row.rounds, metric), sample(baseline.rounds, metric)
-    p_value, result = judge(new, old, alpha, any_rise=metric == "failures")
+    p_value, result = classify_change(new, old, alpha, any_rise=metric == "failures")
     return Comparison(row.system, baseline.system, row.fault, metric, fmean(old), fmean(new), p_value, result)
 
 
-def judge(new: Sample, old: Sample, alpha: float, *, any_rise: bool = False) -> tuple[float, Change]:
+def classify_change(new: Sample, old: Sample, alpha: float, *, any_rise: bool = False) -> tuple[float, Change]:
     """The p-value of a sample in milliseconds against an older one, and whether it is worse by the rules above."""
     after, before = Counter(new), Counter(old)
     p_value = rank_test(after, before)

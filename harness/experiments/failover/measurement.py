@@ -135,7 +135,7 @@ class Measurement:
             before, failover = failover, self.result()
             has_progressed = failover.remaining != before.remaining or failover.tolerances != before.tolerances
             fruitless = 0 if has_progressed else fruitless + 1
-            if fruitless == FRUITLESS_MAX and failover.broken:
+            if fruitless == FRUITLESS_MAX and failover.violated:
                 break  # a broken promise is an answer, and may be the reason
             if fruitless == FRUITLESS_MAX:
                 raise HarnessError(
@@ -235,7 +235,7 @@ class Measurement:
                     schedule = load_schedule(RunFolder(self.folder / record.run, self.folder / "runs").schedule)
                 except ScheduleError:  # it was removed, or is damaged
                     continue
-                sizes = {hit.id: SIZED[fault].size_of(hit) for hit in schedule.faults if hit.kind == fault}
+                sizes = {hit.id: SIZED[fault].size_of(hit) for hit in schedule.faults if hit.type == fault}
                 yield from ((sizes[round_.fault], round_) for round_ in rounds if sizes.get(round_.fault))
 
     # ---- results -----------------------------------------------------------------------------------------------------
@@ -252,7 +252,7 @@ class Measurement:
             faults=list(self._plan.faults),
             rounds_per_fault=self._plan.rounds,
             rows=[self._row(measured, fault) for measured in self._plan.systems for fault in self._plan.faults],
-            broken=[run for measured in self._plan.systems for run in self._broken(measured)],
+            violated=[run for measured in self._plan.systems for run in self._violated(measured)],
             tolerances=[
                 self._tolerance(measured, fault) for measured in self._plan.systems for fault in self._plan.sized_faults
             ],
@@ -287,8 +287,8 @@ class Measurement:
             impossible=self._impossible.get((measured.system, fault)) or schedules.why_no_probes(measured.plan, fault),
         ).with_rounds(list(self._sized_rounds(measured, fault)))
 
-    def _broken(self, measured: MeasuredSystem) -> list[InvalidRun]:
-        return [InvalidRun(record.run, record.summary) for record in self._records(measured) if record.broken]
+    def _violated(self, measured: MeasuredSystem) -> list[InvalidRun]:
+        return [InvalidRun(record.run, record.summary) for record in self._records(measured) if record.violated]
 
     def _write(self) -> None:
         """Raises HarnessError where there is no room."""

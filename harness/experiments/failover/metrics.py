@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
@@ -34,7 +35,7 @@ PROBES_MIN_S = 15.0
 PROBES_PER_RUN = 10
 """Repeated probes fill a run up to this number.  More would delay the next step of the bisection."""
 
-Metric = Literal["without_leader", "without_writes", "takeover", "overlap", "failures"]
+Metric = Literal["without_leader", "without_writes", "lease_failover", "overlap", "failures"]
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
@@ -81,14 +82,14 @@ class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
     """The longest time without a write in a second without a fault: the median of all rounds."""
     lease: bool = False
     """Whether its candidates compete for a lease.  If so, it has the next two distributions instead."""
-    takeover: Distribution | None = None
+    lease_failover: Distribution | None = None
     overlap: Distribution | None = None
 
     @property
     def distributions(self) -> list[tuple[Metric, Distribution | None]]:
         """The two that it has, the main one first."""
         if self.lease:
-            return [("takeover", self.takeover), ("overlap", self.overlap)]
+            return [("lease_failover", self.lease_failover), ("overlap", self.overlap)]
         return [("without_leader", self.without_leader), ("without_writes", self.without_writes)]
 
 
@@ -158,7 +159,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     rounds_per_fault: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)] = msgspec.field(name="asked")
     """Rounds of each system with each fault."""
     rows: list[FailoverRow]
-    broken: list[InvalidRun] = []
+    violated: list[InvalidRun] = []
     compared: BaselineComparison | None = None
     tolerances: list[Tolerance] = []
     budget_s: Seconds = 0.0
@@ -181,7 +182,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
 
         A fault that cannot be injected leaves it valid, as long as the tolerance of another one was measured.
         """
-        if self.broken or (self.compared is not None and self.compared.count("worse")):
+        if self.violated or (self.compared is not None and self.compared.count("worse")):
             return False
         few = self.compared is not None and self.compared.count("too few rounds")
         searched = [bool(tolerance.probes) for tolerance in self.tolerances if not tolerance.impossible]
@@ -228,12 +229,12 @@ def row_of(rounds: Sequence[Round], **fields: Any) -> FailoverRow:
         rounds=list(rounds),
         counts={outcome: counts[outcome] for outcome in get_args(Outcome) if counts[outcome]},
         leader_kept=sum(
-            r.without_leader_ms == 0 or (r.overlap_ms is not None and r.takeover_ms is None) for r in rounds
+            r.without_leader_ms == 0 or (r.overlap_ms is not None and r.lease_failover_ms is None) for r in rounds
         ),
         quiet_ms=median(quiet) if quiet else None,
         without_leader=Distribution.of(sample(rounds, "without_leader")),
         without_writes=Distribution.of(sample(rounds, "without_writes")),
-        takeover=Distribution.of(sample(rounds, "takeover")),
+        lease_failover=Distribution.of(sample(rounds, "lease_failover")),
         overlap=Distribution.of(sample(rounds, "overlap")),
         **fields,
     )
@@ -253,4 +254,4 @@ def load(path: Path, where: str = "") -> Failover:
 
 def decode(text: bytes) -> Failover:
     """Decode a `failover.json`.  Raises one of JSON_ERRORS."""
-    return msgspec.json.decode(text, type=Failover)
+    return msgspec.json.decode(_old_files.upgrade_saved(text, FILE), type=Failover)

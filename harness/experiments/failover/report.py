@@ -26,18 +26,18 @@ from onethrone.harness.experiments.failover.rounds import Outcome
 from onethrone.harness.experiments.failover.schedules import REPLACEMENTS
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.grudges import SHAPES
 
 NAMES: dict[Metric, str] = {
     "without_leader": "without a leader",
     "without_writes": "without writes",
-    "takeover": "until a takeover",
+    "lease_failover": "until a takeover",
     "overlap": "two act at once",
     "failures": "rounds without a leader in time",
 }
 
-DAMAGE_CHARS_MAX = 120
+IMPACT_CHARS_MAX = 120
 IN_TITLE = ("version", "sha256")
 """Settings that the title already covers."""
 
@@ -52,8 +52,8 @@ _OUTCOMES: dict[Outcome, str] = {
 
 def headline(failover: Failover) -> str:
     """The answer in one sentence."""
-    if failover.broken:
-        return f"Invalid: {plural(len(failover.broken), 'run')} broke a promise"
+    if failover.violated:
+        return f"Invalid: {plural(len(failover.violated), 'run')} broke a promise"
     if failover.remaining:
         return f"{plural(failover.remaining, 'round is', 'rounds are')} still to be measured"
     if failover.compared is not None:
@@ -107,9 +107,9 @@ def ending(failover: Failover, folder: Path) -> str:
     rounds = sum(len(row.rounds) for row in failover.rows) + sum(len(one.probes) for one in failover.tolerances)
     more = ["failover", "--resume", str(folder), "--rounds", str(2 * failover.rounds_per_fault)]
     more += ["--tolerance", durations.notation(2 * failover.budget_s)] if failover.tolerances else []
-    command = ["check", str(folder / failover.broken[0].run)] if failover.broken else more
+    command = ["check", str(folder / failover.violated[0].run)] if failover.violated else more
     rows: list[Row] = [
-        ("Broken", [truncate(run.summary, DAMAGE_CHARS_MAX) for run in failover.broken[:1]]),
+        ("Broken", [truncate(run.summary, IMPACT_CHARS_MAX) for run in failover.violated[:1]]),
         ("Worse", _first(worse)),
         ("Tolerates", tolerance_report.tolerated(failover)),
         ("Medians", (_medians(failover, system) for system in failover.systems)),
@@ -156,7 +156,7 @@ def table(failover: Failover) -> str:
     headings = ("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", "")
     lines += aligned([headings, *_rows(failover)], right=range(3, 9))
     lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
-    lines += [f"{run.run}: {run.summary}" for run in failover.broken]
+    lines += [f"{run.run}: {run.summary}" for run in failover.violated]
     if failover.compared is not None:
         lines += ["", f"Compared with {failover.compared.file}; worse is p < {failover.compared.alpha:.2g}:"]
         lines += [f"{sample.system}, {sample.fault}, {change(sample)}" for sample in failover.compared.samples]
@@ -228,7 +228,7 @@ def _describe_fault(fault: str) -> str:
     """What the fault does, from the code that does it."""
     if fault in REPLACEMENTS:
         return REPLACEMENTS[fault]
-    description = SHAPES[fault].__doc__ if fault in SHAPES else KINDS[fault].doc
+    description = SHAPES[fault].__doc__ if fault in SHAPES else FAULT_TYPES[fault].doc
     return (description or "").partition("\n")[0]
 
 

@@ -30,8 +30,8 @@ Where candidates compete for a lease, two other durations are measured:
 *   *Overlap* is the longest time for which two candidates surely acted at once, as the checker found it, whether it is
     a violation or a limit.  It is 0 in most rounds.
 
-A round fails if nobody acted for longer than the bound of `takeover`.  It is *contested*, and not measured, if another
-candidate was still acting when the fault began.
+A round fails if nobody acted for longer than the bound of `lease_failover`.  It is *contested*, and not measured, if
+another candidate was still acting when the fault began.
 
 Silence proves the lack of a leader only if all reports arrived.  So the rounds of a run whose history is not
 complete are unknown.
@@ -56,12 +56,12 @@ from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.changes.elections import elections_of
+from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
 from onethrone.harness.report.changes.record import LeaderChange
-from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.timeline.connectivity import table_of
 from onethrone.harness.results.groups import of_measured_group
-from onethrone.nemesis.kinds.members import ReplaceMember
+from onethrone.nemesis.fault_types.members import ReplaceMember
 
 QUIET_NS = 1_000_000_000
 """The time before a fault in which writes show how often they come."""
@@ -94,12 +94,12 @@ class Round(msgspec.Struct, frozen=True):
     """The longest time between two writes in the second before the fault."""
     fault: str = ""
     """Its id in the schedule."""
-    takeover_ms: Milliseconds | None = None
+    lease_failover_ms: Milliseconds | None = None
     overlap_ms: Milliseconds | None = None
     """With a lease, these two take the place of the other durations."""
     change: LeaderChange | None = None
     """The first change of leader in a measured round; None if the leader stayed, or came back without an election."""
-    without_acts_ms: Milliseconds | None = None
+    without_work_ms: Milliseconds | None = None
     """With a lease, the longest time in which no candidate acted."""
 
 
@@ -211,7 +211,7 @@ class _ServerRounds(_RoundsReader):
 
     def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
         start_ns, longest_ns, open_ns = fault.took_effect, 0, 0
-        is_gradual = fault.kind == ReplaceMember.name  # its start is a whole procedure
+        is_gradual = fault.type == ReplaceMember.name  # its start is a whole procedure
         for since, until in account.outages(self._table):
             began = start_ns if since <= (fault.started or fault.since) and not is_gradual else since
             if fault.since < until <= end_ns:
@@ -242,7 +242,7 @@ class _LeaseRounds(_RoundsReader):
         verdict = check(folder)
         violations = [violation for result in verdict.results for violation in result.violations]
         self._overlaps = [finding for finding in (*violations, *verdict.limits) if finding.code == "overlap"]
-        self._changes = [takeover.plain() for takeover in takeovers_of(self.timeline)]
+        self._changes = [failover.plain() for failover in lease_failovers_of(self.timeline)]
         self._lease, self.harmless_ns = lease, round(HARMLESS_LEASES * lease.duration_ns)
 
     def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
@@ -261,8 +261,8 @@ class _LeaseRounds(_RoundsReader):
         if first_ns is not None and first_ns < start_ns:
             return replace(round_, outcome="contested")
         longest_ns = max([0, *(until - since for since, until in gaps)])
-        round_ = replace(round_, without_acts_ms=to_ms(longest_ns))
-        if longest_ns > self._lease.takeover_ns:
+        round_ = replace(round_, without_work_ms=to_ms(longest_ns))
+        if longest_ns > self._lease.failover_deadline_ns:
             return replace(round_, outcome="no leader")
         if first_ns is None and gaps and gaps[-1][1] == end_ns:
             return round_
@@ -270,7 +270,7 @@ class _LeaseRounds(_RoundsReader):
         return replace(
             round_,
             outcome="led",
-            takeover_ms=None if first_ns is None else to_ms(first_ns - start_ns),
+            lease_failover_ms=None if first_ns is None else to_ms(first_ns - start_ns),
             overlap_ms=1000.0 * max(overlaps_s, default=0),
             change=next((change for change in self._changes if start_ns <= change.until < end_ns), None),
         )
@@ -278,9 +278,9 @@ class _LeaseRounds(_RoundsReader):
 
 def _name(fault: InjectedFault) -> str:
     """What `--faults` calls it."""
-    if fault.kind == ReplaceMember.name:
+    if fault.type == ReplaceMember.name:
         return "replace-leader" if fault.aimed_at.startswith("leader") else "replace-follower"
-    return fault.shape if fault.kind == "partition" and fault.shape else fault.kind
+    return fault.shape if fault.type == "partition" and fault.shape else fault.type
 
 
 def _longest_ms(times: list[int]) -> float:

@@ -34,10 +34,10 @@ from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling.run_schedule import missing_roles, over_limits, run_op_value, why_no_change
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.fault_types.interface import PROCESS
+from onethrone.nemesis.fault_types.members import SAME, ReplaceMember
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault
 from onethrone.nemesis.grudges import SHAPES
-from onethrone.nemesis.kinds.interface import PROCESS
-from onethrone.nemesis.kinds.members import SAME, ReplaceMember
 from onethrone.nemesis.schedule import Schedule
 
 ROUNDS_PER_RUN = 20
@@ -72,15 +72,23 @@ WRITE_DEADLINE_S = 0.3
 @cache
 def faults() -> Mapping[str, Fault]:
     """Every fault that can be measured, by its name: a kind, or the shape of a partition."""
-    kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.alone or kind.params.keys() - {PROCESS})]
-    by_name = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
-    by_name |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
-    for name, kind in KINDS.items():
-        if kind.effect == "drops" and name != "partition" and all(param.optional for param in kind.params.values()):
-            by_name[name] = Fault(id="f", kind=name, at_s=0.0, targets="leader", shape="isolate")
+    fault_types = [
+        name
+        for name, fault_type in FAULT_TYPES.items()
+        if not (fault_type.shaped or fault_type.alone or fault_type.params.keys() - {PROCESS})
+    ]
+    by_name = {fault_type: Fault(id="f", type=fault_type, at_s=0.0, targets="leader") for fault_type in fault_types}
+    by_name |= {shape: Fault(id="f", type="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
+    for name, fault_type in FAULT_TYPES.items():
+        if (
+            fault_type.effect == "drops"
+            and name != "partition"
+            and all(param.optional for param in fault_type.params.values())
+        ):
+            by_name[name] = Fault(id="f", type=name, at_s=0.0, targets="leader", shape="isolate")
     for name in REPLACEMENTS:
-        by_name[name] = Fault(id="f", kind=ReplaceMember.name, at_s=0.0, targets=name.removeprefix("replace-"))
-    return {name: fault for name, fault in by_name.items() if len(KINDS[fault.kind].parts(fault, 3)) == 1}
+        by_name[name] = Fault(id="f", type=ReplaceMember.name, at_s=0.0, targets=name.removeprefix("replace-"))
+    return {name: fault for name, fault in by_name.items() if len(FAULT_TYPES[fault.type].parts(fault, 3)) == 1}
 
 
 def fault_names(words: Iterable[str]) -> tuple[str, ...]:
@@ -109,7 +117,7 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
     profile = system_of(plan).profile()
     for name in names:
         for host in profile.candidates or host_names(plan):
-            if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].kind):
+            if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].type):
                 raise UsageError(f"{name}: {reason}", where="--faults")
         if reason := why_no_change(
             plan, system_of(plan), msgspec.structs.replace(faults()[name], params=_replacement_params(plan))
@@ -132,8 +140,8 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
         names = _next_rounds(rounds)[:REPLACEMENTS_PER_RUN]
         return plan.replace(seed=number, workload=workload(servers)), _replacement_schedule(plan, names, number)
     rounds = {name: count for name, count in rounds.items() if name not in REPLACEMENTS}
-    bound_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
-    nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
+    deadline_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
+    nemesis = msgspec.structs.replace(plan.nemesis, settle_s=deadline_s + 1)
     schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().timing.detect_s + 1)
     return plan.replace(seed=number, workload=workload(servers), nemesis=nemesis), schedule
 

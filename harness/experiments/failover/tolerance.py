@@ -35,7 +35,7 @@ import msgspec
 
 from onethrone.checker.schema import CLIENT_TIMEOUT_S
 from onethrone.harness.experiments.failover.rounds import Round
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.faults import FAULT_TYPES, Fault
 from onethrone.nemesis.targets import STORE
 
 STRIDE = 4
@@ -74,7 +74,7 @@ class SizedFault(NamedTuple):
     The search for that size tries them there, and every probe answers both questions.
     """
 
-    kind: str
+    type: str
     noun: str
     """With a place for the size: "a pause of {}"."""
     harsher: str
@@ -97,7 +97,7 @@ class SizedFault(NamedTuple):
         """Its sizes for a system that takes this long to notice a lost leader.  No delay outlasts its fault."""
         if self.unit == "%":
             return Scale(1.0, 100.0, (20.0, 80.0))
-        param = KINDS[self.kind].params.get(self.param)
+        param = FAULT_TYPES[self.type].params.get(self.param)
         smallest, largest = 10.0, min(1000 * hold_s(detect_s), param.high / self.share if param else math.inf)
         first = (min(max(smallest, _rounded(1000 * detect_s / ratio)), largest) for ratio in (STRIDE, 1))
         return Scale(smallest, largest, tuple(first))
@@ -105,7 +105,7 @@ class SizedFault(NamedTuple):
     def fault(self, size: float, detect_s: float, lease: bool) -> Fault:
         """The fault of a probe, without its id and its start."""
         for_s, params = (hold_s(detect_s), {self.param: size * self.share}) if self.param else (size / 1000, {})
-        return Fault("f", self.kind, 0.0, for_s, self.lease_targets if lease else self.targets, self.shape, params)
+        return Fault("f", self.type, 0.0, for_s, self.lease_targets if lease else self.targets, self.shape, params)
 
     def size_of(self, fault: Fault) -> float:
         """The inverse of `fault`."""
@@ -113,7 +113,7 @@ class SizedFault(NamedTuple):
 
 
 SIZED = {
-    sized.kind: sized
+    sized.type: sized
     for sized in (
         SizedFault(
             "pause",
@@ -178,7 +178,7 @@ class Probe(msgspec.Struct, frozen=True):
         """Whether the leader changed, or writes stopped.  With a lease, acts stand for writes.  None: not known."""
         if question == "leader":
             return self.round.outcome == "no leader" or self.round.change is not None
-        gaps_ms = [ms for ms in (self.round.without_writes_ms, self.round.without_acts_ms) if ms is not None]
+        gaps_ms = [ms for ms in (self.round.without_writes_ms, self.round.without_work_ms) if ms is not None]
         return max(gaps_ms) > STOPPED_MS if gaps_ms else None
 
 

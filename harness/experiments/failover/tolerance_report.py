@@ -14,7 +14,7 @@ from typing import Any
 from onethrone.checker.plural import plural
 from onethrone.harness.common import durations
 from onethrone.harness.common.columns import aligned
-from onethrone.harness.experiments.failover.baseline import judge
+from onethrone.harness.experiments.failover.baseline import classify_change
 from onethrone.harness.experiments.failover.metrics import Failover, duration, sample
 from onethrone.harness.experiments.failover.tolerance import QUESTIONS, SIZED, STOPPED_MS, Question, Tolerance
 from onethrone.nemesis.formatting import join_names
@@ -168,7 +168,7 @@ def _gains(failover: Failover, system: str, rival: str) -> list[str]:
     gains = []
     fault = failover.faults[0]
     times = {row.system: sample(row.rounds, row.distributions[0][0]) for row in failover.rows if row.fault == fault}
-    if times.get(system) and times.get(rival) and judge(times[rival], times[system], ALPHA)[1] == "worse":
+    if times.get(system) and times.get(rival) and classify_change(times[rival], times[system], ALPHA)[1] == "worse":
         medians = " against ".join(duration(median(times[name])) for name in (system, rival))
         gains.append(f"fails over sooner ({fault}: {medians})")
     if harsher := list(_takes_more(failover, system, rival)):

@@ -16,7 +16,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.experiments.system_check import smoke_run
 from onethrone.harness.experiments.system_check.findings import Finding
-from onethrone.harness.runs.elections.first_act import NoAct
+from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems.interface import Profile
 
@@ -32,29 +32,29 @@ def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -
         return
     for host in profile.candidates:
         yield from _check_candidate(host, [op for op in ops if op.process == host], profile.lease)
-    yield _check_takeover(ops, profile.lease)
+    yield _check_lease_failover(ops, profile.lease)
     if profile.lease.assumed:
         message = f"not stated, so the faults and the bounds assume {profile.lease.duration_s:g} s"
         remedy = "Give its true duration with --lease-time, or as [lease] duration_s."
         yield Finding("Times", "note", "lease-assumed", "the lease", message, remedy)
-    yield from _check_promises(outcome.verdict)
+    yield from _check_guarantees(outcome.verdict)
 
 
 def _failure(outcome: RunOutcome, code: str) -> Finding:
     error = outcome.error
     if not isinstance(error, UsageError | HarnessError):
         return Finding("Start", "problem", code, "the run", outcome.headline)
-    problem, quotes = (outcome.headline, error.quotes) if isinstance(error, NoAct) else (error.problem, ())
+    problem, quotes = (outcome.headline, error.quotes) if isinstance(error, NoWorkReported) else (error.problem, ())
     return Finding(
         "Start", "problem", code, "the run", " ".join(problem.split()), " ".join(error.remedy.split()), quotes
     )
 
 
 def _check_candidate(host: str, ops: Sequence[Op], lease: LeaseTerms) -> Iterator[Finding]:
-    acts = [op.value for op in ops if op.f == "act"]
-    count = sum(1 + act.get("folded", 0) for act in acts)
+    work_reports = [op.value for op in ops if op.f == "act"]
+    count = sum(1 + report.get("folded", 0) for report in work_reports)
     parts = [plural(count, "act") if count else "waited, and never acted"]
-    if tokens := list(dict.fromkeys(act["token"] for act in acts if act.get("token") is not None)):
+    if tokens := list(dict.fromkeys(report["token"] for report in work_reports if report.get("token") is not None)):
         parts.append(f"the token {tokens[0]}" if len(tokens) == 1 else f"tokens from {tokens[0]} to {tokens[-1]}")
     parts += [f"{n} {f.upper()}" for f in ("lead", "want") if (n := sum(op.f == f for op in ops))]
     yield Finding("Candidates", "ok", "understood", host, ", ".join(parts))
@@ -63,13 +63,13 @@ def _check_candidate(host: str, ops: Sequence[Op], lease: LeaseTerms) -> Iterato
     if exits := sum(op.f == "stopped" and not op.value.get("asked") for op in ops):
         message = f"it exited by itself {plural(exits, 'time')}, and was started again"
         yield Finding("Candidates", "note", "exits", host, message, "Look at its log, unless you expect that.")
-    paces_ns = [act["gap_ns"] if act.get("folded") else act.get("window_ns", 0) for act in acts[1:]]
+    paces_ns = [report["gap_ns"] if report.get("folded") else report.get("window_ns", 0) for report in work_reports[1:]]
     if paces_ns and (pace_s := min(paces_ns) / 1e9) > SPARSE_SHARE * lease.duration_s:
         remedy = "Act about five times a second, or short overlaps will go unnoticed."
-        yield Finding("Candidates", "note", "sparse-acts", host, f"its acts are {pace_s:.1f} s apart", remedy)
+        yield Finding("Candidates", "note", "sparse-work-reports", host, f"its acts are {pace_s:.1f} s apart", remedy)
 
 
-def _check_takeover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
+def _check_lease_failover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
     subject, kill = "takeover after a kill", smoke_run.fault_op(ops, smoke_run.KILL, "start")
     if kill is None or kill.type != "ok":
         return Finding("Times", "note", "failover-unmeasured", subject, "not measured: the kill did not take effect")
@@ -81,20 +81,22 @@ def _check_takeover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
     if successor is None:
         remedy = "Do the others compete for the same lock? Is the lease longer than you stated?"
         return Finding("Times", "problem", "no-failover", subject, f"no other candidate followed {killed}", remedy)
-    return smoke_run.against_bound(subject, (successor.time - kill.time) / 1e9, lease.takeover_s, "the bound")
+    return smoke_run.against_deadline(
+        subject, (successor.time - kill.time) / 1e9, lease.failover_deadline_s, "the bound"
+    )
 
 
-def _check_promises(verdict: Verdict) -> Iterator[Finding]:
+def _check_guarantees(verdict: Verdict) -> Iterator[Finding]:
     for result in verdict.results:
-        if not result.judged:
+        if not result.checked:
             yield Finding(
-                "Promises", "note", "not-claimed", result.name, f"not judged: {'; '.join(result.reasons[:1])}"
+                "Guarantees", "note", "not-enforced", result.name, f"not judged: {'; '.join(result.reasons[:1])}"
             )
         elif result.violations:
             remedy = "Compare this with the logs: only the candidate that holds the lease may act."
             message = f"broken: {result.violations[0].message}"
-            yield Finding("Promises", "problem", "broken", result.name, message, remedy)
-        elif turns := next((reason for reason in result.unknown if reason.code == TURNS_UNCLEAR), None):
-            yield Finding("Promises", "problem", turns.code, result.name, turns.message)
+            yield Finding("Guarantees", "problem", "violated", result.name, message, remedy)
+        elif turns := next((reason for reason in result.inconclusive if reason.code == TURNS_UNCLEAR), None):
+            yield Finding("Guarantees", "problem", turns.code, result.name, turns.message)
         else:
-            yield Finding("Promises", "ok", "not-broken", result.name, "judged, and not broken by one kill")
+            yield Finding("Guarantees", "ok", "not-violated", result.name, "judged, and not broken by one kill")

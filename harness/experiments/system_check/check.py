@@ -130,17 +130,19 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         findings += smoke_run.check_clients(ops, smoke_run.last_members(ops)) if system.profile().clients else ()
         findings += smoke_run.check_commands(ops, system)
         findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile(), plan.time.boot_limit_s or 0.0)
-        findings += smoke_run.check_promises(ops, outcome.verdict, explain.claim_needs(system))
+        findings += smoke_run.check_guarantees(ops, outcome.verdict, explain.guarantee_needs(system))
         for key, loss in explain.unstated(system).items():
             findings.append(Finding("Reach", "note", "unstated", key, f"not in the file, so {loss}"))
     result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
-    judged = smoke_run.began(ops) or outcome.interrupted or outcome.repair
-    return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome
+    has_verdict = smoke_run.began(ops) or outcome.interrupted or outcome.repair
+    return msgspec.structs.replace(result, exit_code=(has_verdict and outcome.exit_code) or result.exit_code), outcome
 
 
 def _of_candidates(ops: Sequence[history.Op], outcome: RunOutcome, system: System) -> SystemCheck:
     findings = list(check_candidates(ops, outcome, system.profile()))
-    exit_code = exit_codes.UNKNOWN if any(finding.level == "problem" for finding in findings) else exit_codes.VALID
+    exit_code = (
+        exit_codes.INCONCLUSIVE if any(finding.level == "problem" for finding in findings) else exit_codes.PASSED
+    )
     if outcome.interrupted or outcome.repair or (smoke_run.began(ops) and (outcome.failure or outcome.valid is False)):
         exit_code = outcome.exit_code
     return SystemCheck(servers={}, findings=findings, exit_code=exit_code, run=str(outcome.folder.path))
@@ -170,7 +172,9 @@ def _failed_start(
 def _result(log_check: LogCheck, findings: list[Finding]) -> SystemCheck:
     servers = {host: ServerSummary(log_check.names[host], log_check.explained_lines(host)) for host in log_check.logs}
     failed = any(finding.level == "problem" for finding in findings)
-    return SystemCheck(servers=servers, findings=findings, exit_code=exit_codes.UNKNOWN if failed else exit_codes.VALID)
+    return SystemCheck(
+        servers=servers, findings=findings, exit_code=exit_codes.INCONCLUSIVE if failed else exit_codes.PASSED
+    )
 
 
 # ---- recorded logs ---------------------------------------------------------------------------------------------------

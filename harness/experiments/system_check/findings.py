@@ -8,7 +8,7 @@ from typing import Literal, get_args
 import msgspec
 
 Topic = Literal[
-    "Start", "Candidates", "Names", "Patterns", "Events", "Clients", "Commands", "Times", "Promises", "Reach"
+    "Start", "Candidates", "Names", "Patterns", "Events", "Clients", "Commands", "Times", "Guarantees", "Reach"
 ]
 Level = Literal["ok", "note", "problem"]
 """A problem would make a run fail, or its verdict false or unknown.  A note is worth reading, and fails no check."""

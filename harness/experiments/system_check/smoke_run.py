@@ -16,9 +16,9 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.guarantees.linearizable import TRIES_MIN
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.linearizable import TRIES_MIN
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.files import temporary_folder
@@ -28,14 +28,14 @@ from onethrone.harness.experiments.system_check.findings import Finding, Level
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.runs.scheduling.run_schedule import draw
+from onethrone.harness.runs.scheduling.run_schedule import generate
 from onethrone.harness.runs.servers.boot_timeout import declared_s
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
-KILL, CUT, STEP_DOWN = "f1", "f2", "f3"
+KILL, PARTITION, STEP_DOWN = "f1", "f2", "f3"
 """The ids of the faults."""
 WARM_UP_S, GAP_S = 2.0, 0.5
 COLLECT_S = 30.0
@@ -58,7 +58,7 @@ def run(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
 def check_default_run(plan: Plan) -> None:
     """Raises UsageError if `onethrone run` could not draw a schedule for this system."""
     plan = plan.replace(nemesis=NemesisPlan())
-    draw(plan, system_of(plan), set(BACKENDS))
+    generate(plan, system_of(plan), set(BACKENDS))
 
 
 def start_limit_s(plan: Plan) -> float | None:
@@ -78,16 +78,16 @@ def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = Fal
     detect_s = system.profile().timing.detect_s
     faults = [
         Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
-        Fault(CUT, "partition", 0, for_s=detect_s, targets="leader", shape="isolate", until=CONVERGED),
+        Fault(PARTITION, "partition", 0, for_s=detect_s, targets="leader", shape="isolate", until=CONVERGED),
     ]
     if system.profile().lease:  # a cut is the test itself, and no part of a description
         del faults[1:]
     elif all(system.server(host).step_down for host in hosts):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
     faults += _replacements(system, hosts, has_spares)
-    unsupported = {kind for host in hosts for kind in system.server(host).unsupported_faults}
+    unsupported = {fault_type for host in hosts for fault_type in system.server(host).unsupported_faults}
     return Schedule.in_sequence(
-        (msgspec.structs.replace(fault, after=CONVERGED) for fault in faults if fault.kind not in unsupported),
+        (msgspec.structs.replace(fault, after=CONVERGED) for fault in faults if fault.type not in unsupported),
         servers=len(hosts),
         warm_up_s=WARM_UP_S,
         rest_s=GAP_S,
@@ -322,13 +322,13 @@ def check_times(
 ) -> Iterator[Finding]:
     """The measured times, beside those that the system states.  The user's `start_timeout_s` extends its `boot_s`."""
     for round_ in rounds:
-        if round_.fault in (KILL, CUT) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
+        if round_.fault in (KILL, PARTITION) and round_.without_leader_ms != 0:  # 0: it hit another group's leader
             yield _check_failover(round_, profile.timing.detect_s)
     if (boot_s := _boot_s(ops)) is not None:
-        yield against_bound("boot", boot_s, max(profile.timing.boot_bound_s, start_timeout_s), "boot_s")
+        yield against_deadline("boot", boot_s, max(profile.timing.boot_deadline_s, start_timeout_s), "boot_s")
     for result in verdict.results:
-        if result.judged and (took_s := _measured_s(result)):
-            yield against_bound(result.name, took_s, result.stats["bound_s"], "the bound")
+        if result.checked and (took_s := _measured_s(result)):
+            yield against_deadline(result.name, took_s, result.stats["deadline_s"], "the bound")
 
 
 def _boot_s(ops: Sequence[Op]) -> float | None:
@@ -342,8 +342,8 @@ def _boot_s(ops: Sequence[Op]) -> float | None:
 
 def _measured_s(result: Result) -> float | None:
     """The longest wait of a promise that has a bound."""
-    bound = catalog.promises()[result.name].bound if result.name in catalog.promises() else None
-    return result.stats.get(bound.longest_stat) if bound and "bound_s" in result.stats else None
+    deadline = catalog.guarantees()[result.name].deadline if result.name in catalog.guarantees() else None
+    return result.stats.get(deadline.longest_stat) if deadline and "deadline_s" in result.stats else None
 
 
 def _check_failover(round_: Round, detect_s: float) -> Finding:
@@ -369,67 +369,69 @@ def _check_failover(round_: Round, detect_s: float) -> Finding:
     return Finding("Times", "ok", "failover", subject, message)
 
 
-def against_bound(subject: str, took_s: float, bound_s: float, name: str) -> Finding:
+def against_deadline(subject: str, took_s: float, deadline_s: float, name: str) -> Finding:
     """A measured time beside its bound, which has this name."""
-    message = f"{took_s:.1f} s; {name} is {bound_s:g} s"
-    if took_s * MARGIN <= bound_s:
-        return Finding("Times", "ok", "within-bound", subject, message)
-    if took_s <= bound_s:
-        return Finding("Times", "note", "bound-tight", subject, message, "That leaves little room for a bad day.")
-    return Finding("Times", "note", "bound-exceeded", subject, message)  # the verdict says whether that is excused
+    message = f"{took_s:.1f} s; {name} is {deadline_s:g} s"
+    if took_s * MARGIN <= deadline_s:
+        return Finding("Times", "ok", "within-deadline", subject, message)
+    if took_s <= deadline_s:
+        return Finding("Times", "note", "deadline-tight", subject, message, "That leaves little room for a bad day.")
+    return Finding("Times", "note", "deadline-exceeded", subject, message)  # the verdict says whether that is excused
 
 
 # ---- promises --------------------------------------------------------------------------------------------------------
 
 
-def check_promises(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str] | None) -> Iterator[Finding]:
+def check_guarantees(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str] | None) -> Iterator[Finding]:
     """Which promises a run can judge, and why it cannot judge the others.
 
     Args:
         needs: For a system in a file, each promise that a file may claim, with what this one lacks for it or "".
     """
     run = ops[0].value
-    opt_in = filter(catalog.is_opt_in, catalog.promises())
+    opt_in = filter(catalog.is_opt_in, catalog.guarantees())
     names = [*run["unjudged"], *(name for name in opt_in if name not in run.get("claimed", ()))]
-    unclaimed = {name: run["why"].get(name) or "the system does not claim it" for name in names}
+    unenforced = {name: run["why"].get(name) or "the system does not claim it" for name in names}
     for result in verdict.results:
-        if result.name not in unclaimed:
-            yield _check_claim(result, explicit=needs is not None)
+        if result.name not in unenforced:
+            yield _check_enforced(result, explicit=needs is not None)
         elif needs is None:
-            yield Finding("Promises", "note", "not-claimed", result.name, f"not judged: {unclaimed[result.name]}")
+            yield Finding("Guarantees", "note", "not-enforced", result.name, f"not judged: {unenforced[result.name]}")
         elif result.name in needs:
-            yield _check_unclaimed(result, needs[result.name])
-    for reason in verdict.unknown:
-        if reason.promise is None:
-            yield Finding("Promises", "problem", reason.code, "the run is unknown", reason.message)
+            yield _check_unenforced(result, needs[result.name])
+    for reason in verdict.inconclusive:
+        if reason.guarantee is None:
+            yield Finding("Guarantees", "problem", reason.code, "the run is unknown", reason.message)
 
 
-def _check_claim(result: Result, *, explicit: bool) -> Finding:
+def _check_enforced(result: Result, *, explicit: bool) -> Finding:
     """A plug-in claims whatever it does not mention, so only an `explicit` claim must be one that can be judged."""
     reasons = "; ".join(result.reasons[:2])
-    if not result.judged:
+    if not result.checked:
         level: Level = "problem" if explicit else "note"
-        return Finding("Promises", level, "cannot-judge", result.name, f"cannot be judged: {reasons}")
+        return Finding("Guarantees", level, "cannot-check", result.name, f"cannot be judged: {reasons}")
     if result.violations:
         remedy = "Compare this with the logs: so simple a fault more often shows a wrong description than a bug."
-        return Finding("Promises", "problem", "broken", result.name, f"broken: {result.violations[0].message}", remedy)
+        return Finding(
+            "Guarantees", "problem", "violated", result.name, f"broken: {result.violations[0].message}", remedy
+        )
     if result.status == "not tested":
-        return Finding("Promises", "note", "not-tested", result.name, f"not tested by these faults: {reasons}")
+        return Finding("Guarantees", "note", "not-tested", result.name, f"not tested by these faults: {reasons}")
     if result.valid is True:
-        return Finding("Promises", "ok", "held", result.name, "judged, and held")
-    return Finding("Promises", "problem", "unknown", result.name, f"unknown: {reasons}")
+        return Finding("Guarantees", "ok", "held", result.name, "judged, and held")
+    return Finding("Guarantees", "problem", "inconclusive", result.name, f"unknown: {reasons}")
 
 
-def _check_unclaimed(result: Result, lacks: str) -> Finding:
+def _check_unenforced(result: Result, lacks: str) -> Finding:
     objections = (
         [f"it {lacks}"] if lacks else [*(violation.message for violation in result.violations), *result.reasons]
     )
     if stale := result.stats.get("stale"):  # without the claim, stale reads are only counted
         objections.append(f"this run had {plural(stale, 'stale read')}")
     if objections:
-        return Finding("Promises", "note", "not-claimed", result.name, f"not claimed; {objections[0]}")
+        return Finding("Guarantees", "note", "not-enforced", result.name, f"not claimed; {objections[0]}")
     took_s = _measured_s(result)
-    claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
-    remedy = f'If your system promises it, add {result.name} = "{claim}" to [claims].'
-    remedy += " The client then has to answer `append`." * ("appends" in catalog.promises()[result.name].needs)
-    return Finding("Promises", "note", "could-claim", result.name, "not claimed, but it could be judged", remedy)
+    value = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
+    remedy = f'If your system promises it, add {result.name} = "{value}" to [guarantees].'
+    remedy += " The client then has to answer `append`." * ("appends" in catalog.guarantees()[result.name].needs)
+    return Finding("Guarantees", "note", "could-enforce", result.name, "not claimed, but it could be judged", remedy)

@@ -12,5 +12,5 @@ which time matter, and one rule chooses the faults.
     circumstances   the rule that adds the faults, the new leaders and the repeated error to any of those
     leases          candidates that acted at once or too late, nobody who took over, and bad tokens
 
-`harness.report.story` puts them together.  Nothing here changes a verdict.
+`harness.report.explanation` puts them together.  Nothing here changes a verdict.
 """

@@ -26,8 +26,8 @@ from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.report.causes.lines import (
     LINES_MAX,
     Diagnosis,
+    ExplanationLine,
     Scope,
-    StoryLine,
     change_line,
     elected_line,
     fault_clause,
@@ -39,7 +39,7 @@ from onethrone.harness.report.changes.losses import LossFinder
 from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import affected_hosts, fault_noun, style
 from onethrone.harness.report.formatting import as_dict, timestamp
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import join_names
 
 PROOF_LINES = 2
@@ -64,7 +64,7 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
         faults, mild = [*mild, *before[:EARLIER_MAX]], []
     alike: defaultdict[str, list[InjectedFault]] = defaultdict(list)
     for fault in faults:
-        alike[fault_clause(fault) + fault.kind].append(fault)
+        alike[fault_clause(fault) + fault.type].append(fault)
     own = [line for line in proof.lines if line]
     room = LINES_MAX - min(len(own), PROOF_LINES) - (len(own) > PROOF_LINES and not group.record.is_shrunk)
     shown, hidden = list(alike.values())[:room], list(alike.values())[room:]
@@ -77,7 +77,7 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
         *own[PROOF_LINES:],
         *leaders[:2],
     ]
-    forgotten = "" if violation.promise in ("epochs", "stored", "votes") else _forgotten(group, regressions)
+    forgotten = "" if violation.guarantee in ("epochs", "stored", "votes") else _forgotten(group, regressions)
     sentences = [proof.why, forgotten, _repeated_error(group, violation, scope, faults)]
     sentences.append(_not_shown([*(fault for each in hidden for fault in each), *mild]))
     if is_calm:
@@ -115,7 +115,7 @@ def _ranked(
 
 
 def _keeps_data(fault: InjectedFault) -> bool:
-    return fault.kind != "power-cut" and not fault.affected("data")
+    return fault.type != "power-cut" and not fault.affected("data")
 
 
 def _named(violation: Violation) -> set[str]:
@@ -127,7 +127,7 @@ def _hits(group: Group, fault: InjectedFault, scope: Scope) -> bool:
     """A change of members or of data outlasts its fault, so it counts for one bound more."""
     lasts_ns = group.run.convergence_ns if _changes_members(fault) or fault.affected("data") else 0
     is_then = fault.took_effect <= scope.until and group.timeline.until(fault) + lasts_ns >= scope.since
-    return is_then and not (fault.met_nothing or fault.is_load) and _is_on(group, fault, scope)
+    return is_then and not (fault.had_no_effect or fault.is_load) and _is_on(group, fault, scope)
 
 
 def _is_on(group: Group, fault: InjectedFault, scope: Scope) -> bool:
@@ -135,11 +135,13 @@ def _is_on(group: Group, fault: InjectedFault, scope: Scope) -> bool:
     if _changes_members(fault):
         return True
     hosts = {*affected_hosts(fault), *(peer for peers in fault.links.values() for peer in peers)}
-    return not (hosts if fault.effects else set(fault.targets or hosts)).isdisjoint([*scope.hosts, *group.run.deciders])
+    return not (hosts if fault.effects else set(fault.targets or hosts)).isdisjoint(
+        [*scope.hosts, *group.run.coordinators]
+    )
 
 
 def _changes_members(fault: InjectedFault) -> bool:
-    return fault.kind in KINDS and KINDS[fault.kind].changes_members
+    return fault.type in FAULT_TYPES and FAULT_TYPES[fault.type].changes_members
 
 
 def _is_mild(group: Group, fault: InjectedFault, violation: Violation) -> bool:
@@ -148,7 +150,11 @@ def _is_mild(group: Group, fault: InjectedFault, violation: Violation) -> bool:
         return False
     if any(group.went_down(host, since, until) for host in fault.affected("disk")):
         return False
-    return bool(fault.effects) and style(fault) != "cut" and all(_MILD.issuperset(effect) for effect in fault.effects)
+    return (
+        bool(fault.effects)
+        and style(fault) != "partition"
+        and all(_MILD.issuperset(effect) for effect in fault.effects)
+    )
 
 
 def _is_between(group: Group, fault: InjectedFault, regression: Regression) -> bool:
@@ -174,7 +180,9 @@ def _falls(group: Group, scope: Scope) -> Iterator[str]:
             yield loss.fault.id
 
 
-def _fault_line(group: Group, alike: list[InjectedFault], regressions: Sequence[Regression], harm: int) -> StoryLine:
+def _fault_line(
+    group: Group, alike: list[InjectedFault], regressions: Sequence[Regression], harm: int
+) -> ExplanationLine:
     """One line for a fault and its repetitions.  It links to the report that showed a regression, if one followed.
 
     `harm` is when the harm began.  A change of members that was undecided then is not told as done.
@@ -195,7 +203,7 @@ def _fault_line(group: Group, alike: list[InjectedFault], regressions: Sequence[
     elif fault.effects and (fault.stop_requested or 0) > time:
         text += f" (until {timestamp(fault.stop_requested)})"
     op = next((each.after.op for each in regressions if _is_between(group, fault, each)), fault.op)
-    return StoryLine(time, text, op, hosts[0] if len(hosts) == 1 else None, fault.id)
+    return ExplanationLine(time, text, op, hosts[0] if len(hosts) == 1 else None, fault.id)
 
 
 def _struck(group: Group, fault: InjectedFault, harm: int) -> int:

@@ -12,7 +12,7 @@ We see acts, faults and errors, and never the lease itself.  So a story says wha
 times are those of the lanes, and its lengths those of the violation.  Of the faults that touched the two candidates or
 their store, it names the first kind that there is:
 
-1.  One that kept the old holder from the store for most of a lease (`changes.takeovers`).
+1.  One that kept the old holder from the store for most of a lease (`changes.failovers`).
 2.  One that hit the store's processes or disks during the old leadership.
 3.  One that kept the old holder from the store for a shorter time.
 4.  One that outlasted a lease while either waited, unless the old holder reported an error.  If they began
@@ -30,20 +30,20 @@ from itertools import zip_longest
 from onethrone.checker.history import Op
 from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.results import Violation
-from onethrone.harness.common.lease_leaderships import SILENCE_NS, ActingSpan, LeaseLeadership
+from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership, WorkSpan
 from onethrone.harness.common.timeline import InjectedFault, Note, Timeline
 from onethrone.harness.common.transitions import Transition
-from onethrone.harness.report.causes.lines import QUOTE_MAX, Diagnosis, StoryLine, fault_clause, subjects
+from onethrone.harness.report.causes.lines import QUOTE_MAX, Diagnosis, ExplanationLine, fault_clause, subjects
 from onethrone.harness.report.causes.record import SLACK_NS, Group
-from onethrone.harness.report.changes.record import CAUSES
-from onethrone.harness.report.changes.takeovers import (
+from onethrone.harness.report.changes.lease_failovers import (
     Disruption,
     Disruptions,
     Effect,
-    Takeover,
+    LeaseFailover,
     began_together,
     overlapping,
 )
+from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import fault_name
 from onethrone.harness.report.formatting import duration, timestamp, truncate
@@ -54,12 +54,12 @@ REPEATS_MIN = 3
 EVENTS_MIN = 4
 """The number of a story's first lines that no further fault pushes out."""
 
-_EXCUSED: dict[str, tuple[Effect, ...]] = {
+_EFFECTS_BY_ALLOWANCE: dict[str, tuple[Effect, ...]] = {
     "paused": ("paused",),
     "outlived": ("down", "paused"),
     "clock": ("clock",),
     "store-lost-data": ("store",),
-    "no-store": ("cut",),
+    "no-store": ("isolated",),
 }
 """The effects of a fault that are behind each excuse of a limit."""
 
@@ -73,14 +73,14 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | 
     if len(leaderships := overlapping(timeline, violation)) != 2:
         return None
     old, new = leaderships
-    story = (
+    explanation = (
         _orphan(timeline, violation, old, new)
         or _orphan(timeline, violation, new, old)
         or _old_holder(timeline, disruptions, violation, old, new)
     )
-    who = "both" if story.servers == [old.host, new.host] else f"{old.host} and {new.host} both"
-    why = f"{story.why}; {who} acted {describe_spans(violation.spans)}" if violation.spans else story.why
-    return story._replace(why=why, servers=[old.host, new.host])
+    who = "both" if explanation.servers == [old.host, new.host] else f"{old.host} and {new.host} both"
+    why = f"{explanation.why}; {who} acted {describe_spans(violation.spans)}" if violation.spans else explanation.why
+    return explanation._replace(why=why, servers=[old.host, new.host])
 
 
 def _old_holder(
@@ -95,20 +95,20 @@ def _old_holder(
     first = next(rivals, new) if timeline.voters else new
     has_stopped = bool(before) and span.since > first.since
     holder = LeaseLeadership(old.host, old.token, before) if has_stopped else old
-    faults = _faults(timeline, disruptions, holder, first, _EXCUSED.get(violation.excuse or "", ()))
+    faults = _faults(timeline, disruptions, holder, first, _EFFECTS_BY_ALLOWANCE.get(violation.explained_by or "", ()))
     if has_stopped:
         why, events = _began_again(timeline, disruptions, holder, span, first, faults)
     elif began_together(timeline, old, first):
         gap = duration(first.since - old.since)
         why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act {gap} apart"
-        events = [_first_act_line(old), _first_act_line(first)]
+        events = [_first_work_line(old), _first_work_line(first)]
     elif former := _former_leadership(timeline, old, first, faults):
         faults = _faults(timeline, disruptions, former, old)
         why = f"{_after(timeline, faults, first.host)} stopped, but began again while {old.host} still acted"
-        events = [_stop_line(first.host, former.spans[-1]), _first_act_line(old), _first_act_line(first, " again")]
+        events = [_stop_line(first.host, former.spans[-1]), _first_work_line(old), _first_work_line(first, " again")]
     else:
         why = f"{_after(timeline, faults, old.host)} did not stop when {first.host} began to act"
-        events = [_first_act_line(first, f"; {old.host} still acts")]
+        events = [_first_work_line(first, f"; {old.host} still acts")]
     until = violation.spans[0][1] if violation.spans else span.since
     start = min([first.since, *(fault.since for fault in faults[:1])])
     errors = _error_lines(timeline, [old.host, first.host], min(start, first.since - disruptions.lease_ns), until)
@@ -116,11 +116,11 @@ def _old_holder(
         *_fault_lines(timeline, faults[:1]),
         *events,
         *errors[:1],
-        None if first is new else _first_act_line(new),
+        None if first is new else _first_work_line(new),
         *_fault_lines(timeline, faults[1:]),
         _ending_line(timeline, violation),
         *errors[1:],
-        _first_act_line(old),
+        _first_work_line(old),
     ]
     moment = (max(start, first.since - 2 * disruptions.lease_ns), violation.until or until)
     return Diagnosis(why, lines, moment, servers=[old.host, first.host])
@@ -130,10 +130,10 @@ def _began_again(
     timeline: Timeline,
     disruptions: Disruptions,
     holder: LeaseLeadership,
-    again: ActingSpan,
+    again: WorkSpan,
     rival: LeaseLeadership,
     faults: Sequence[Disruption],
-) -> tuple[str, list[StoryLine]]:
+) -> tuple[str, list[ExplanationLine]]:
     """The holder was silent when the rival took over.  No `LEAD`, restart or new token came before `again`."""
     host, silence_ns = holder.host, timeline.lease_leaderships.silence_ns(holder.host)
     pauses = (one for one in disruptions.of(host, holder.until, again.since) if one.effect == "paused")
@@ -146,7 +146,7 @@ def _began_again(
     what = f"stopped in time, but began again{token or ' without announcing a win'}"
     what = f"went on acting when it resumed{token and f',{token}'}" if is_frozen else what
     text = f"{host} begins to act again{token}{', once the fault has ended' if has_healed else ''}"
-    lines = [_first_act_line(rival), StoryLine(again.since, text, again.op, host)]
+    lines = [_first_work_line(rival), ExplanationLine(again.since, text, again.op, host)]
     why = f"{_after(timeline, faults, host)} {what}, although {rival.host} had taken over"
     return why, lines if is_frozen else [*lines, _stop_line(host, holder.spans[-1])]
 
@@ -169,13 +169,13 @@ def _orphan(timeline: Timeline, overlap: Violation, stale: LeaseLeadership, riva
         return None
     faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.takes_down)
     fault = next((fault for fault in faults if fault.took_effect <= state.time <= timeline.until(fault)), None)
-    line = _fault_line(fault, host) if fault else StoryLine(state.time, f"{host} exits", state.op, host)
+    line = _fault_line(fault, host) if fault else ExplanationLine(state.time, f"{host} exits", state.op, host)
     line = line._replace(text=f"{line.text}, but {host}'s acts go on")
     ended = "exited" if fault is None else "was stopped" if is_graceful(fault) else "was killed"
     why = f"after {host} {ended}, a process that it had started kept acting beside {rival.host}"
-    lines = [line, _first_act_line(rival), _ending_line(timeline, overlap)]
+    lines = [line, _first_work_line(rival), _ending_line(timeline, overlap)]
     if overlap.since and overlap.since > max(state.time, rival.since) + SLACK_NS:  # a restart has divided its acts
-        lines.append(StoryLine(overlap.since, "The overlap is counted from here"))
+        lines.append(ExplanationLine(overlap.since, "The overlap is counted from here"))
     return Diagnosis(why, lines, (state.time, overlap.until or state.time))
 
 
@@ -186,8 +186,8 @@ def _exit_outlived(timeline: Timeline, stale: LeaseLeadership, before: int) -> T
         states = timeline.between(host, 0, part.until)
         for state, restart in reversed(list(zip_longest(states, states[1:]))):
             until = timeline.now if restart is None else restart.time
-            acts_on = any(span.since < until and span.until > state.time + SLACK_NS for span in part.spans)
-            if state.role == "down" and state.time < before and until > state.time + 2 * SLACK_NS and acts_on:
+            keeps_working = any(span.since < until and span.until > state.time + SLACK_NS for span in part.spans)
+            if state.role == "down" and state.time < before and until > state.time + 2 * SLACK_NS and keeps_working:
                 return state if part.token == stale.token else None
         if not timeline.between(host, part.since - 2 * SILENCE_NS, part.since):  # else a restart only divided them
             break
@@ -197,7 +197,7 @@ def _exit_outlived(timeline: Timeline, stale: LeaseLeadership, before: int) -> T
 # ---- the other promises ----------------------------------------------------------------------------------------------
 
 
-def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
+def failover_timeout(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """Nobody acted for longer than the bound, although a candidate could have."""
     timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
     since, until, spans = violation.since or 0, violation.until or 0, timeline.lease_leaderships.spans()
@@ -213,12 +213,12 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     waits = [_while_waiting(timeline, disruptions, host, since) for host in violation.servers]
     earlier = [one for own in waits if all(waits) for one in own[:1]]
     is_down = any(state.role == "down" for state in timeline.between(old.host, last.until - SLACK_NS, until))
-    if not (is_down or any(fault.effect in ("paused", "cut") for fault in faults)):
+    if not (is_down or any(fault.effect in ("paused", "isolated") for fault in faults)):
         opening = f"{_after(timeline, faults, old.host)} stopped acting but kept running, and "
     else:
         opening = f"after {old.host} exited, " if blame.exit and not faults else _after(timeline, faults)
     could = "could reach the store" if timeline.voters else "could have acted"
-    could += f" for longer than the bound of {violation.numbers.get('bound_s', 0):g} s"
+    could += f" for longer than the bound of {violation.numbers.get('deadline_s', 0):g} s"
     outage = duration(round(violation.numbers.get("outage_s", 0) * 1e9) or until - last.until)
     why = f"{opening}nobody acted for {outage}, although {join_names(violation.servers)} {could}"
     start = min([last.until, *(fault.since for fault in faults)])
@@ -227,9 +227,9 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     lines = [
         *_fault_lines(timeline, faults),
         _stop_line(old.host, last),
-        StoryLine(recovery[0].since, f"{recovery[1].host} acts at last", recovery[0].op, recovery[1].host)
+        ExplanationLine(recovery[0].since, f"{recovery[1].host} acts at last", recovery[0].op, recovery[1].host)
         if recovery
-        else StoryLine(min(timeline.shutdown, timeline.now), "The run ends, and nobody has acted since"),
+        else ExplanationLine(min(timeline.shutdown, timeline.now), "The run ends, and nobody has acted since"),
         *errors[:1],
         *_fault_lines(timeline, earlier),
         *errors[1:],
@@ -248,37 +248,40 @@ def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
     what = f"the same token as {old.host}, {new.token}"
     if violation.code == "token-decreased":
         what = f"token {new.token}, which is lower than {old.host}'s earlier {old.token}"
-    lines = [_first_act_line(old), _first_act_line(new), *_fault_lines(timeline, faults)]
+    lines = [_first_work_line(old), _first_work_line(new), *_fault_lines(timeline, faults)]
     why = f"{_after(timeline, faults)}{new.host} acted with {what}"
     return Diagnosis(why, lines, (new.since, new.since), servers=list(dict.fromkeys([old.host, new.host])))
 
 
-def acted_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
+def worked_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
     """A holder acted when its lease had surely ended."""
     timeline, disruptions = group.timeline, Disruptions(group.timeline, group.record.faults)
     if not (leaderships := _leaderships_of(timeline, proof)) or violation.since is None or violation.until is None:
         return None
     holder, expiry, until = leaderships[-1], violation.since, violation.until
-    host, cut = holder.host, disruptions.blame(holder, expiry, effects=("cut",)).disruption
-    faults, last = [cut] if cut else [], next((span for span in holder.spans if span.until >= until), holder.spans[-1])
+    host, isolation = holder.host, disruptions.blame(holder, expiry, effects=("isolated",)).disruption
+    faults, last = (
+        [isolation] if isolation else [],
+        next((span for span in holder.spans if span.until >= until), holder.spans[-1]),
+    )
     lines = [
         *_fault_lines(timeline, faults),
-        StoryLine(
+        ExplanationLine(
             expiry, f"{host}'s lease of {disruptions.lease_ns / 1e9:g} s has surely ended, but it still acts", host=host
         ),
-        StoryLine(last.until, f"that goes on until {_ending(timeline, host, last)}", last.last_op, host),
+        ExplanationLine(last.until, f"that goes on until {_ending(timeline, host, last)}", last.last_op, host),
         *_error_lines(timeline, [host], expiry - disruptions.lease_ns, until),
     ]
     why = f"{_after(timeline, faults, host)} still acted {duration(until - expiry)} after its lease had expired"
-    return Diagnosis(why, lines, (cut.since if cut else expiry, until))
+    return Diagnosis(why, lines, (isolation.since if isolation else expiry, until))
 
 
-def takeover_story(timeline: Timeline, takeover: Takeover) -> Diagnosis:
+def explain_lease_failover(timeline: Timeline, failover: LeaseFailover) -> Diagnosis:
     """The story of a takeover that broke no promise."""
-    old, new, disruption = takeover.old, takeover.new, takeover.blame.disruption
-    gap = f", after {duration(takeover.length_ns)} in which nobody acted" if takeover.length_ns > 0 else ""
+    old, new, disruption = failover.old, failover.new, failover.blame.disruption
+    gap = f", after {duration(failover.length_ns)} in which nobody acted" if failover.length_ns > 0 else ""
     lines = [
-        _first_act_line(new, gap),
+        _first_work_line(new, gap),
         *_fault_lines(timeline, [disruption] if disruption else []),
         _stop_line(old.host, old.spans[-1]) if disruption is None or old.until > disruption.since else None,
     ]
@@ -286,9 +289,9 @@ def takeover_story(timeline: Timeline, takeover: Takeover) -> Diagnosis:
     return Diagnosis("", lines, (since, max(new.since, old.until)), servers=[old.host, new.host])
 
 
-def describe_takeover(timeline: Timeline, takeover: Takeover) -> str:
+def describe_lease_failover(timeline: Timeline, failover: LeaseFailover) -> str:
     """Why the old holder lost its lease, as a clause: "n2 was cut off from the store"."""
-    host, blame = takeover.old.host, takeover.blame
+    host, blame = failover.old.host, failover.blame
     if blame.disruption is not None:
         return _state(timeline, blame.disruption)
     if blame.exit is not None:
@@ -321,14 +324,16 @@ def _faults(
     return _on_store(disruptions, new.host, recent, new.since) or (own if has_failed else expired or own)
 
 
-def with_every_fault(story: Diagnosis, timeline: Timeline) -> Diagnosis:
+def with_every_fault(explanation: Diagnosis, timeline: Timeline) -> Diagnosis:
     """The story of a shrunk run, with the faults that it lacks.  They push out its less important lines."""
-    lines = list(filter(None, story.lines))
+    lines = list(filter(None, explanation.lines))
     named = {line.fault for line in lines[:EVENTS_MIN]}
-    faults = (fault for fault in timeline.faults.values() if fault.happened and fault.took_effect <= story.moment[1])
+    faults = (
+        fault for fault in timeline.faults.values() if fault.happened and fault.took_effect <= explanation.moment[1]
+    )
     own = {line.fault: line for line in reversed(lines)}
     missing = [own.get(fault.id) or _fault_line(fault, None) for fault in faults if fault.id not in named]
-    return story._replace(lines=[*lines[:EVENTS_MIN], *missing, *lines[EVENTS_MIN:]])
+    return explanation._replace(lines=[*lines[:EVENTS_MIN], *missing, *lines[EVENTS_MIN:]])
 
 
 def _on_store(disruptions: Disruptions, host: str, since: int, until: int) -> list[Disruption]:
@@ -340,8 +345,10 @@ def _on_store(disruptions: Disruptions, host: str, since: int, until: int) -> li
 def _waits_since(timeline: Timeline, host: str, time: int) -> int:
     """The start of a candidate's process, or its last act before this time if that is later."""
     starts = [state.time for state in timeline.between(host, 0, time)]
-    acts = [span.until for span, own in timeline.lease_leaderships.spans() if own.host == host and span.until < time]
-    return max([0, *starts, *acts])
+    work_ends = [
+        span.until for span, own in timeline.lease_leaderships.spans() if own.host == host and span.until < time
+    ]
+    return max([0, *starts, *work_ends])
 
 
 def _while_waiting(timeline: Timeline, disruptions: Disruptions, host: str, until: int) -> list[Disruption]:
@@ -355,7 +362,7 @@ def _errors(timeline: Timeline, host: str, since: int, until: int) -> list[Note]
     return [error for error in timeline.candidate_errors.get(host, []) if since <= error.time <= until]
 
 
-def _error_lines(timeline: Timeline, hosts: Iterable[str], since: int, until: int) -> list[StoryLine]:
+def _error_lines(timeline: Timeline, hosts: Iterable[str], since: int, until: int) -> list[ExplanationLine]:
     """The error that these candidates reported most often in this time, and then the one that was new last."""
     kinds: defaultdict[str, list[tuple[Note, str]]] = defaultdict(list)
     errors = [(error, host) for host in hosts for error in _errors(timeline, host, since, until)]
@@ -367,7 +374,7 @@ def _error_lines(timeline: Timeline, hosts: Iterable[str], since: int, until: in
         s = "s" if len(names) == 1 else ""
         verb = f"keep{s} reporting" if len(reports) >= REPEATS_MIN * len(names) else f"report{s}"
         text = f'{join_names(names)} {verb} "{truncate(error.text, QUOTE_MAX)}"'
-        lines.append(StoryLine(error.time, text, error.op, host))
+        lines.append(ExplanationLine(error.time, text, error.op, host))
     return list(dict.fromkeys(lines))
 
 
@@ -376,11 +383,11 @@ def _error_lines(timeline: Timeline, hosts: Iterable[str], since: int, until: in
 
 def _leaderships_of(timeline: Timeline, proof: Sequence[Op]) -> list[LeaseLeadership]:
     """The leaderships of the acts of a proof, by their start."""
-    acts = [op for op in proof if op.f == "act"]
+    work_reports = [op for op in proof if op.f == "act"]
     return [
         leadership
         for leadership in timeline.lease_leaderships.all
-        if any(op.process == leadership.host and leadership.since <= op.time <= leadership.until for op in acts)
+        if any(op.process == leadership.host and leadership.since <= op.time <= leadership.until for op in work_reports)
     ]
 
 
@@ -396,7 +403,7 @@ def _after(timeline: Timeline, faults: Sequence[Disruption], subject: str = "") 
     if not faults:
         return subject
     first = faults[0]
-    is_own = first.effect in ("down", "paused", "cut")
+    is_own = first.effect in ("down", "paused", "isolated")
     event = _state(timeline, first) if is_own or first.effect == "slow" else f"the {fault_name(first.fault)}"
     event += " (the store)" if not is_own and first.fault.targets == timeline.voters else ""
     has_led = timeline.lease_leaderships.during(first.host, first.since - SILENCE_NS, first.since)
@@ -404,35 +411,35 @@ def _after(timeline: Timeline, faults: Sequence[Disruption], subject: str = "") 
     return f"after {event}, {'it' if is_own and subject == first.host else subject}"
 
 
-def _fault_line(fault: InjectedFault, host: str | None, detail: str = "") -> StoryLine:
+def _fault_line(fault: InjectedFault, host: str | None, detail: str = "") -> ExplanationLine:
     host = subjects(fault)[0] if len(subjects(fault)) == 1 else host
     has_ended = fault.effects and (fault.stop_requested or 0) > fault.took_effect
     until = f" (until {timestamp(fault.stop_requested or 0)})" if has_ended else ""
-    return StoryLine(fault.took_effect, fault_clause(fault) + until + detail, fault.op, host, fault.id)
+    return ExplanationLine(fault.took_effect, fault_clause(fault) + until + detail, fault.op, host, fault.id)
 
 
-def _fault_lines(timeline: Timeline, disruptions: Sequence[Disruption]) -> list[StoryLine]:
+def _fault_lines(timeline: Timeline, disruptions: Sequence[Disruption]) -> list[ExplanationLine]:
     """A line for the start of each fault."""
     lines = []
     for host, effect, fault, _, _ in {one.fault.id: one for one in disruptions}.values():
         hosts = sorted({one.host for one in disruptions if one.fault is fault})
         who = ("it" if len(hosts) == 1 else "they") if subjects(fault) == hosts else join_names(hosts)
-        details = {"cut": f", so {who} cannot reach the store", "store": ", so the store is unavailable"}
+        details = {"isolated": f", so {who} cannot reach the store", "store": ", so the store is unavailable"}
         lines.append(_fault_line(fault, host, details.get(effect, "") if timeline.voters else ""))
     return lines
 
 
-def _first_act_line(leadership: LeaseLeadership, detail: str = "") -> StoryLine:
+def _first_work_line(leadership: LeaseLeadership, detail: str = "") -> ExplanationLine:
     token = "" if leadership.token is None else f" with token {leadership.token}"
     text = f"{leadership.host} begins to act{token}{detail}"
-    return StoryLine(leadership.since, text, leadership.spans[0].op, leadership.host)
+    return ExplanationLine(leadership.since, text, leadership.spans[0].op, leadership.host)
 
 
-def _stop_line(host: str, span: ActingSpan) -> StoryLine:
-    return StoryLine(span.until, f"{host} stops acting", span.last_op, host)
+def _stop_line(host: str, span: WorkSpan) -> ExplanationLine:
+    return ExplanationLine(span.until, f"{host} stops acting", span.last_op, host)
 
 
-def _ending(timeline: Timeline, host: str, span: ActingSpan) -> str:
+def _ending(timeline: Timeline, host: str, span: WorkSpan) -> str:
     """How a span ended, as a clause.  A holder that had to be killed or paused has not stopped by itself."""
     if min(timeline.shutdown, timeline.now) - span.until <= timeline.lease_leaderships.silence_ns(host):
         return "the run ends"
@@ -446,7 +453,7 @@ def _ending(timeline: Timeline, host: str, span: ActingSpan) -> str:
     return f"{host} exits" if any(state.role == "down" for state in states) else f"{host} stops acting"
 
 
-def _ending_line(timeline: Timeline, overlap: Violation) -> StoryLine | None:
+def _ending_line(timeline: Timeline, overlap: Violation) -> ExplanationLine | None:
     """The end of the last time in which both surely acted, so that the story adds up to the verdict's figure."""
     if not overlap.spans:
         return None
@@ -454,4 +461,4 @@ def _ending_line(timeline: Timeline, overlap: Violation) -> StoryLine | None:
     lasts = {own.host: span for span, own in spans if own.host in overlap.servers and span.since <= end}
     host, span = min(lasts.items(), key=lambda pair: pair[1].until)
     text = f"the {'last ' if len(overlap.spans) > 1 else ''}overlap lasts until {_ending(timeline, host, span)}"
-    return StoryLine(overlap.spans[-1][1], text, span.last_op, host)
+    return ExplanationLine(overlap.spans[-1][1], text, span.last_op, host)

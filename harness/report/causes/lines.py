@@ -11,11 +11,11 @@ from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.record import Group
 from onethrone.harness.report.election_text import describe_leadership
-from onethrone.harness.report.faults import cut_off, fault_name, fault_noun, sides, style
+from onethrone.harness.report.faults import describe_isolation, fault_name, fault_noun, sides, style
 from onethrone.harness.report.formatting import duration, truncate
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.fault_types.interface import on_port
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.interface import on_port
 
 LINES_MAX = 7
 """Maximum number of lines in a story."""
@@ -23,7 +23,7 @@ QUOTE_MAX = 90
 """Maximum length of a server's own words in a line."""
 
 
-class StoryLine(NamedTuple):
+class ExplanationLine(NamedTuple):
     """One event in the story of a violation."""
 
     time: int
@@ -51,7 +51,7 @@ class Diagnosis(NamedTuple):
     """What a proof shows.  Its sentences have no period yet."""
 
     why: str
-    lines: Sequence[StoryLine | None]
+    lines: Sequence[ExplanationLine | None]
     """The most important first.  There may be more than a story has room for."""
     moment: tuple[int, int]
     """When the harm was done, in nanoseconds of the run."""
@@ -68,16 +68,20 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
     if not _can_describe(fault) or (fault.links and not begins):
         return f"the {fault_noun(fault) if fault.links else fault_name(fault)} {'begins' if begins else 'ends'}"
     hosts = sorted(fault.links)
-    if style(fault) == "cut" and len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts):
+    if (
+        style(fault) == "partition"
+        and len(hosts) > 2
+        and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts)
+    ):
         return f"{join_names(hosts)} are cut off from each other{on_port(fault.parameters)}"
-    return cut_off(fault) or KINDS[fault.kind].describe(
+    return describe_isolation(fault) or FAULT_TYPES[fault.type].describe(
         begins, _targets(fault), fault.parameters | {"grudge": fault.links, "evidence": fault.evidence}
     )
 
 
 def _can_describe(fault: InjectedFault) -> bool:
     """Whether this version knows the kind, and the history has the links or the servers that its clause needs."""
-    return fault.kind in KINDS and bool(fault.links if KINDS[fault.kind].shaped else _targets(fault))
+    return fault.type in FAULT_TYPES and bool(fault.links if FAULT_TYPES[fault.type].shaped else _targets(fault))
 
 
 def _targets(fault: InjectedFault) -> list[str]:
@@ -95,21 +99,21 @@ def subjects(fault: InjectedFault) -> list[str]:
     return sorted(both[0]) if (both := sides(fault)) else []
 
 
-def change_line(change: RecordedChange, time: int) -> StoryLine:
+def change_line(change: RecordedChange, time: int) -> ExplanationLine:
     """The line for the start of a change of members, with what had become of it at `time`."""
     outcome = "and stays undecided"
     if change.decided is not None:
         after = duration(change.decided - change.requested)
         outcome = f"and is undecided for {after}" if change.decided > time else f"and takes effect within {after}"
-    return StoryLine(
+    return ExplanationLine(
         change.requested, f"{change.noun} begins, {outcome}", change.op, change.step.host, change.step.fault or None
     )
 
 
-def elected_line(group: Group, leadership: Leadership, detail: str = "") -> StoryLine:
+def elected_line(group: Group, leadership: Leadership, detail: str = "") -> ExplanationLine:
     """The line for the start of a leadership."""
     text = f"{leadership.host} becomes {describe_leadership(leadership, group.words)}{detail}"
-    return StoryLine(leadership.since, text, leadership.op, leadership.host)
+    return ExplanationLine(leadership.since, text, leadership.op, leadership.host)
 
 
 def persistence(group: Group, host: str, successor: Leadership | None, time: int) -> str:

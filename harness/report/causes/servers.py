@@ -12,8 +12,8 @@ from onethrone.harness.common.leaders import Leadership
 from onethrone.harness.common.transitions import typed
 from onethrone.harness.report.causes.lines import (
     Diagnosis,
+    ExplanationLine,
     Scope,
-    StoryLine,
     elected_line,
     in_quotes,
     persistence,
@@ -30,9 +30,11 @@ OUTPUT_MAX = 200
 
 def any_proof(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """The ops of a violation whose meaning we do not know, such as one of a custom promise."""
-    lines = [StoryLine(op.time, describe_op(op, group.words), op.index, op.server) for op in proof[-1:] + proof[:-1]]
+    lines = [
+        ExplanationLine(op.time, describe_op(op, group.words), op.index, op.server) for op in proof[-1:] + proof[:-1]
+    ]
     moment = min([violation.time, *(op.time for op in proof)]), violation.time
-    why = f"{'Your' if violation.code.startswith(PREFIX) else 'The'} promise {violation.promise} broke"
+    why = f"{'Your' if violation.code.startswith(PREFIX) else 'The'} promise {violation.guarantee} broke"
     scope = Scope(list(group.timeline.lanes), *moment)
     return Diagnosis(why, lines, moment, scope=scope if proof else None)
 
@@ -68,8 +70,8 @@ def two_primaries(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     winner = group.leadership_at(first.time, new)
     stance = persistence(group, old, winner, stale.time)
     lines = [
-        StoryLine(first.time, f"{new} acknowledges its first write", first.index, new),
-        StoryLine(last.time, f"{old} acknowledges its last write", last.index, old),
+        ExplanationLine(first.time, f"{new} acknowledges its first write", first.index, new),
+        ExplanationLine(last.time, f"{old} acknowledges its last write", last.index, old),
         elected_line(group, winner) if winner else None,
     ]
     why = f"{old} {f'{stance}, and ' if stance else ''}went on acknowledging writes after {new} took over"
@@ -91,7 +93,7 @@ def wrong_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
     line = (
         elected_line(group, leadership)
         if leadership
-        else StoryLine(op.time, f"{host} wins an election", op.index, host)
+        else ExplanationLine(op.time, f"{host} wins an election", op.index, host)
     )
     moment = min(line.time, op.time), op.time
     scope = Scope(group.voters, group.unrest_before(moment[0]), op.time)
@@ -121,13 +123,13 @@ def contradiction(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     lines = [_report_line(group, violation, op, op is first) for op in (first, second)]
     state, leadership = group.state_at(host, first.time), group.leadership_at(second.time, host)
     end = leadership.ended_by if leadership else None
-    if violation.promise == "stored":
+    if violation.guarantee == "stored":
         occasion = ""
     elif (state and state.role == "down") or group.went_down(host, first.time, second.time):
         occasion = " after a restart"
     elif end and end.is_report and abs(end.time - second.time) <= SLACK_NS:
         occasion = " when it stepped down"
-        lines.append(StoryLine(end.time, f"{host} steps down{quote(end)}", end.op, host))
+        lines.append(ExplanationLine(end.time, f"{host} steps down{quote(end)}", end.op, host))
     else:
         occasion = ", without a restart"
     since = first.time if occasion != ", without a restart" else min(first.time, second.time - group.run.detection_ns)
@@ -141,10 +143,10 @@ def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> D
     host = str(op.process)
     text = f"{host} is in {epoch} {numbers.get('current_epoch')}, but has only accepted {numbers.get('accepted_epoch')}"
     why, scope = f"{host} was in a later {epoch} than it had accepted", Scope([host], op.time, op.time)
-    return Diagnosis(why, [StoryLine(op.time, text, op.index, host)], (op.time, op.time), scope=scope)
+    return Diagnosis(why, [ExplanationLine(op.time, text, op.index, host)], (op.time, op.time), scope=scope)
 
 
-def _report_line(group: Group, violation: Violation, op: Op, is_first: bool) -> StoryLine:
+def _report_line(group: Group, violation: Violation, op: Op, is_first: bool) -> ExplanationLine:
     host, value, numbers = str(op.process), as_dict(op.value), violation.numbers
     if violation.code in ("epoch-decreased", "epoch-not-stored"):
         known = numbers.get("previous_epoch", numbers.get("epoch")) if is_first else None
@@ -158,7 +160,7 @@ def _report_line(group: Group, violation: Violation, op: Op, is_first: bool) -> 
         what = f"{whom} in {group.words.epoch} {vote.epoch}"
     else:
         what = "no vote"
-    return StoryLine(
+    return ExplanationLine(
         op.time, f"{host}'s disk has {what}" if op.f == "stored" else f"{host} reports {what}", op.index, host
     )
 
@@ -173,7 +175,7 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     served = max((state.time for state in states if settled(state)), default=0)
     if op.f == "complaint":  # its agent stays up, so there is no exit to show
         line = str(as_dict(op.value).get("line") or as_dict(op.value).get("signature"))
-        lines = [StoryLine(op.time, f"{host} logs once more: {in_quotes(line, OUTPUT_MAX)}", op.index, host)]
+        lines = [ExplanationLine(op.time, f"{host} logs once more: {in_quotes(line, OUTPUT_MAX)}", op.index, host)]
         why = f"{host} never started again, even after all faults had ended"
     else:
         role = {"LEADING": " while it led", "FOLLOWING": " while it followed"}.get(
@@ -192,13 +194,15 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     return Diagnosis(why, lines, (since, op.time), scope=Scope([host], since - SLACK_NS, min(restart, op.time)))
 
 
-def _exit(op: Op, host: str, role: str) -> tuple[list[StoryLine], str]:
+def _exit(op: Op, host: str, role: str) -> tuple[list[ExplanationLine], str]:
     stopped = typed(as_dict(op.value), Stopped)
     output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
     quotes = [in_quotes(line, OUTPUT_MAX) for line in output]
     who = host if op.f == "stopped" else f"a child of {host}'s server"
     ending = f": {quotes[0]}" if quotes else ", without a word"
-    lines = [StoryLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]
+    lines = [ExplanationLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]
     if quotes[1:]:
-        lines.append(StoryLine(op.time, f"{host}'s last lines include {' and '.join(quotes[1:])}", op.index, host))
+        lines.append(
+            ExplanationLine(op.time, f"{host}'s last lines include {' and '.join(quotes[1:])}", op.index, host)
+        )
     return lines, f"{who} {stopped.describe()} by itself"

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import Counter
 
 from onethrone.checker import gray_faults
+from onethrone.checker.guarantees.convergence import describe_obstacle
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.convergence import describe_obstacle
 from onethrone.checker.results import Violation
-from onethrone.harness.report.causes.lines import Diagnosis, Scope, StoryLine, elected_line, quote
+from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, quote
 from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
 from onethrone.harness.report.election_text import describe_activity
 from onethrone.harness.report.formatting import duration
@@ -28,7 +28,7 @@ def _span(violation: Violation) -> tuple[int, int]:
 def _scope(group: Group, violation: Violation, hosts: list[str] | None = None) -> Scope:
     since, deadline = _span(violation)[0], violation.time
     lasting = [impact for impact in group.record.faults.during(deadline, deadline) if impact.since <= since + SLACK_NS]
-    is_hard = any(impact.down or impact.paused or impact.cut for impact in lasting)
+    is_hard = any(impact.down or impact.paused or impact.cut_links for impact in lasting)
     is_gray = any("class" in fault for fault in violation.faults)
     return Scope(hosts or group.voters, since if is_hard or is_gray else group.unrest_before(since), deadline)
 
@@ -37,14 +37,14 @@ def _leaders(group: Group, violation: Violation) -> list[str]:
     return [host for host in violation.servers if group.leading_at(violation.time, host)]
 
 
-def _ending(group: Group, violation: Violation, outcome: str) -> StoryLine:
+def _ending(group: Group, violation: Violation, outcome: str) -> ExplanationLine:
     """The end of a wait is often no recovery: the faults changed, or the run was over."""
     since, until = _span(violation)
     if not outcome:
         is_over = group.is_over(until + SLACK_NS) or until >= group.timeline.now - SLACK_NS
         outcome = f"the {'run' if is_over else 'measurement'} ends without a recovery"
-    bound = f" (the bound is {violation.numbers['bound_s']:g} s)" if "bound_s" in violation.numbers else ""
-    return StoryLine(until, f"After {duration(until - since)}{bound}, {outcome}")
+    deadline = f" (the bound is {violation.numbers['deadline_s']:g} s)" if "deadline_s" in violation.numbers else ""
+    return ExplanationLine(until, f"After {duration(until - since)}{deadline}, {outcome}")
 
 
 # ---- no leader -------------------------------------------------------------------------------------------------------
@@ -71,7 +71,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     winner = group.leadership_at(until + SLACK_NS) if "recovered_s" in violation.numbers else None
     outcome = f"they have a {leader}" if "recovered_s" in violation.numbers else ""
     outcome += f", {winner.host}" if winner and group.timeline.until(winner) >= until else ""
-    lines = [StoryLine(since, start), _ending(group, violation, outcome)]
+    lines = [ExplanationLine(since, start), _ending(group, violation, outcome)]
     activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time, until)
     return Diagnosis(why, [*lines, activity], (since, until), servers=stuck, scope=_scope(group, violation))
 
@@ -95,13 +95,13 @@ def _stall(group: Group, violation: Violation, leaders: list[str], stuck: list[s
     return f"{join_names(violation.servers)} could reach each other, but had no common {leader}{gray}"
 
 
-def _activity_line(group: Group, host: str, since: int, deadline: int, until: int) -> StoryLine | None:
+def _activity_line(group: Group, host: str, since: int, deadline: int, until: int) -> ExplanationLine | None:
     """What a server mostly did until the bound ran out.  Only the whole wait shows whether TCP held it up."""
     give_ups = group.stretches.give_ups(host, since + SLACK_NS, deadline)
     if give_ups[1:]:
         reason = Counter(report.reason for report in give_ups).most_common(1)[0][0]
         state = next(report for report in give_ups if report.reason == reason)
-        return StoryLine(
+        return ExplanationLine(
             deadline, f"The bound runs out: {host} has started over {len(give_ups)} times{quote(state)}", state.op, host
         )
     activities = group.stretches.activities(host, since, deadline)
@@ -110,7 +110,7 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
     text = f"The bound runs out: {host} {describe_activity(activity._replace(faults=(), backoff_ns=0), group.words)}"
     if backoff_ns := max(each.backoff_ns for each in (activity, *group.stretches.activities(host, since, until))):
         text += f"; when the fault ended, TCP's next retry was up to {duration(backoff_ns)} away"
-    return StoryLine(deadline, text, activity.state.op, host)
+    return ExplanationLine(deadline, text, activity.state.op, host)
 
 
 def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
@@ -124,7 +124,7 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
         outcome = f"{host} steps down{quote(end)}" if end.is_report else f"{host} goes down without having stepped down"
     rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]
     lines = [
-        StoryLine(since, f"From here on, {host} has no quorum", host=host),
+        ExplanationLine(since, f"From here on, {host} has no quorum", host=host),
         _ending(group, violation, outcome),
         *(elected_line(group, rival, f", while {host} still leads") for rival in rivals[:1]),
     ]
@@ -142,18 +142,21 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     if len(leaders) == 1:
         why = f"{leaders[0]} was the {group.words.leader} of a healthy majority, but no write succeeded"
     outcome = "a write succeeds" if "recovered_s" in violation.numbers else ""
-    lines = [StoryLine(since, "From here on, no write succeeds", proof[0].index), _ending(group, violation, outcome)]
+    lines = [
+        ExplanationLine(since, "From here on, no write succeeds", proof[0].index),
+        _ending(group, violation, outcome),
+    ]
     return Diagnosis(why, lines, (since, until), servers=leaders, scope=_scope(group, violation))
 
 
-def stranded(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+def did_not_reconnect(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """The application's client did not find the primary."""
     (since, until), via = _span(violation), proof[0].via
     leadership = group.leadership_at(since + SLACK_NS)
     primary = leadership.host if leadership else f"the {group.words.leader}"
     outcome = "a write gets through" if "recovered_s" in violation.numbers else ""
     lines = [
-        StoryLine(since, f"From here on, {primary} takes writes, but none through {via}", proof[0].index),
+        ExplanationLine(since, f"From here on, {primary} takes writes, but none through {via}", proof[0].index),
         _ending(group, violation, outcome),
     ]
     why = f"Writes through {via} failed although {primary} took writes; check how that address follows a failover"
@@ -166,9 +169,11 @@ def not_caught_up(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     served = max((time for time in group.record.served[host] if time <= since), default=since)
     outcome = f"{host} has caught up" if "recovered_s" in violation.numbers else ""
     lines = [
-        StoryLine(since, f"From here on, no fault is left, but {host} does not serve what the others hold", host=host),
+        ExplanationLine(
+            since, f"From here on, no fault is left, but {host} does not serve what the others hold", host=host
+        ),
         _ending(group, violation, outcome),
-        StoryLine(served, f"{host} answers a client for the last time before that", host=host)
+        ExplanationLine(served, f"{host} answers a client for the last time before that", host=host)
         if served < since
         else None,
     ]

@@ -18,7 +18,14 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation, format_age
 from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.report.causes.lines import Diagnosis, Scope, StoryLine, elected_line, in_quotes, persistence
+from onethrone.harness.report.causes.lines import (
+    Diagnosis,
+    ExplanationLine,
+    Scope,
+    elected_line,
+    in_quotes,
+    persistence,
+)
 from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
 from onethrone.harness.report.formatting import timestamp
 from onethrone.harness.report.list_picture import calls_of
@@ -69,8 +76,12 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     lines = [
         _first_loss(group, loss, read),
         elected_line(group, successor) if successor else None,
-        *(StoryLine(op.time, f"{host} installs a snapshot", op.index, host) for op in snapshots[:1] if loss.holders),
-        StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}{share}", read.index, host),
+        *(
+            ExplanationLine(op.time, f"{host} installs a snapshot", op.index, host)
+            for op in snapshots[:1]
+            if loss.holders
+        ),
+        ExplanationLine(read.time, f"The final read on {host} lacks {_count(violation)}{share}", read.index, host),
     ]
     why = ". ".join(filter(None, [_divergence(host, loss.holders), _succession(group, loss)]))
     moment = loss.since, max(loss.until, loss.last.time)
@@ -169,7 +180,7 @@ def _divergence(host: str, holders: list[str]) -> str:
     return f"The servers diverged: {host} lacks writes that {join_names(holders)} still {have}" if holders else ""
 
 
-def _first_loss(group: Group, loss: _Loss, read: Op) -> StoryLine:
+def _first_loss(group: Group, loss: _Loss, read: Op) -> ExplanationLine:
     first, old = loss.first, loss.old
     subject, write = _server(first), "a write"
     if old and old.host == first.server and group.leading_at(first.time, old.host):
@@ -181,7 +192,7 @@ def _first_loss(group: Group, loss: _Loss, read: Op) -> StoryLine:
     is_held = loss.holders or _holders(group, read, [first.value])
     text = f"{subject} acknowledges {write} that {f'{loss.host} will lack' if is_held else 'will be lost'}"
     text += "" if loss.last is first else f" (and more, until {timestamp(loss.last.time)})"
-    return StoryLine(first.time, text, first.index, first.server)
+    return ExplanationLine(first.time, text, first.index, first.server)
 
 
 def _succession(group: Group, loss: _Loss) -> str:
@@ -206,11 +217,11 @@ def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     write = group.record.writes.get(int(violation.numbers["first"]), {}).get("invoke", seen)
     later = next((each for each in group.leaderships if each.since > write.time), None)
     lines = [
-        StoryLine(
+        ExplanationLine(
             write.time, f"{_server(write)} is sent a write, and never acknowledges it", write.index, write.server
         ),
-        StoryLine(seen.time, f"A client reads that write from {seen.server}", seen.index, seen.server),
-        StoryLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
+        ExplanationLine(seen.time, f"A client reads that write from {seen.server}", seen.index, seen.server),
+        ExplanationLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
     ]
     until = later.since if later else seen.time
     why = f"{seen.server} let a client read a write that was never acknowledged, and that {host} lacks at the end"
@@ -228,10 +239,10 @@ def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     answer = max(group.record.writes[write.value].values(), key=lambda op: op.time)
     outcome = "is acknowledged" if answer.type == "ok" else "gets no acknowledgement"
     lines = [
-        StoryLine(
+        ExplanationLine(
             write.time, f"A client sends {_server(write)} a write, once; it {outcome}", write.index, write.server
         ),
-        StoryLine(read.time, f"The final read on {read.server} lists that write twice", read.index, read.server),
+        ExplanationLine(read.time, f"The final read on {read.server} lists that write twice", read.index, read.server),
     ]
     moment = write.time, answer.time
     return Diagnosis("A write that was sent once was applied twice", lines, moment, scope=Scope(group.voters, *moment))
@@ -240,7 +251,7 @@ def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
 def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A read of a value that nobody wrote, or whose write had failed.  The proof may be that failure."""
     last, write = proof[-1], group.record.writes.get(int(violation.numbers["first"]), {})
-    read = StoryLine(last.time, f"A client reads that value from {last.server}", last.index, last.server)
+    read = ExplanationLine(last.time, f"A client reads that value from {last.server}", last.index, last.server)
     if violation.code == "garbage-read" or "fail" not in write:
         line = read._replace(text=f"A client reads a value from {last.server} that it should not have")
         scope = Scope(violation.servers, last.time, last.time)
@@ -249,7 +260,7 @@ def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
         )
     failed = write["fail"]
     answer = f" ({in_quotes(failed.error)})" if failed.error else ""
-    lines = [StoryLine(failed.time, f"{_server(failed)} refuses a write{answer}", failed.index, failed.server)]
+    lines = [ExplanationLine(failed.time, f"{_server(failed)} refuses a write{answer}", failed.index, failed.server)]
     moment = _sent(group, failed), failed.time
     why = "A write took effect, although its client was told that it had definitely failed"
     return Diagnosis(why, [*lines, None if last.f == "create" else read], moment, scope=Scope(group.voters, *moment))
@@ -265,8 +276,8 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     text = f"A client asks {host} for that write, now {format_age(age_s)} old, and {host} does not have it"
     event = f"{_server(commit)} {'acknowledges' if commit.f == 'create' else 'returns'} a write"
     lines = [
-        StoryLine(invoke.time, text, proof[-1].index, host),
-        StoryLine(commit.time, event, commit.index, commit.server) if commit.type == "ok" else None,
+        ExplanationLine(invoke.time, text, proof[-1].index, host),
+        ExplanationLine(commit.time, event, commit.index, commit.server) if commit.type == "ok" else None,
     ]
     why = f"{host} answered a read with outdated data{_standing(group, host, violation.leader, invoke.time)}"
     if violation.numbers.get("dirty"):
@@ -295,7 +306,7 @@ def list_anomaly(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
     for call in calls:
         op = call.ops[0] if call.last.type == "info" else call.last
         event = f"{_OUTCOMES[op.type]} an append to" if call.value else "answers a read of"
-        lines.append(StoryLine(op.time, f"{call.server} {event} list {op.value[0]}", op.index, op.server))
+        lines.append(ExplanationLine(op.time, f"{call.server} {event} list {op.value[0]}", op.index, op.server))
     moment = proof[0].time, violation.time
     leaders = (group.leader_of(group.state_at(call.server, call.last.time)) for call in calls)
     hosts = sorted({host for host in (*leaders, *(op.server for op in proof)) if host})

@@ -107,7 +107,7 @@ class _Group:
         self._signs, imported = signs, timeline.run and timeline.run.imported
         self._is_lease = bool(imported and not imported.has_quorum)
         self._states: dict[str, Transition] = {}
-        self._has_epochs = not (timeline.run and "unique-leader" in timeline.run.unjudged)
+        self._has_epochs = not (timeline.run and "unique-leader" in timeline.run.unchecked)
         self._first: dict[str, Transition] = {}
         self._recent: list[Leader] = []
         """The last few leaders; the last is the current one, even during a gap."""
@@ -130,7 +130,7 @@ class _Group:
         self._states[host] = state
         self._first.setdefault(host, state)
         if self._open is not None and before is not None and (host in self._open.latest or before.role == "LOOKING"):
-            self._doubt(self._open, before, state)
+            self._note_uncertainty(self._open, before, state)
         named = self._named_leader(state)
         if state.role == "LEADING" and named is None and not (before and before.role == "LEADING"):
             self.wins[host] = state.time
@@ -177,7 +177,7 @@ class _Group:
         """Whether this is the first report of a leader from before the logs, and names no other."""
         return before is None and self._follows_anyone(state) and state.host in self._signs.led_before
 
-    def _doubt(self, reports: GapReports, before: Transition, state: Transition) -> None:
+    def _note_uncertainty(self, reports: GapReports, before: Transition, state: Transition) -> None:
         """Rule 9.  Where the old leader's epoch is known, the next one's tells whether a silence hides a leader."""
         is_alone = all(s.role != "LOOKING" for s in reports.latest.values() if s is not before)
         is_silent = state.after_silence and before.is_report and self._has_epochs

@@ -59,17 +59,19 @@ def bound(reports: GapReports, signs: Signs, imported: Imported, are_many: Calla
     gap.is_partial &= not is_certain or gap.is_same_leadership
     gap.began_earlier |= old is None or not _is_chosen(reports, imported)
     alive = list(_signs_of_life(reports, clues, imported))
-    if doubts := [clue.time for clue in clues if clue.kind == "unclear" and old and old.since <= clue.time < gap.since]:
-        alive, gap.began_earlier = [moment for moment in alive if moment.time <= doubts[0]], True
+    if unclear_times := [
+        clue.time for clue in clues if clue.kind == "unclear" and old and old.since <= clue.time < gap.since
+    ]:
+        alive, gap.began_earlier = [moment for moment in alive if moment.time <= unclear_times[0]], True
     gap.last_seen = max((moment.time for moment in alive if moment.time >= 0), default=None)
     is_blind = reports.is_blind and not imported.has_quorum and _may_hide_a_holder(gap, clues)
     gap.at_least_ns = 0 if is_blind else _at_least(reports, clues, imported, is_certain)
     longest = (_apart(start, Moment(*end), imported, 1) for start in alive for end in reports.claims.items())
     gap.at_most_ns = min((max(ns, gap.at_least_ns) for ns in longest if ns is not None), default=None)
-    gap.is_doubtful |= is_blind or (not (is_certain or gap.is_partial or gap.is_routine) and _may_be_out_of_touch(gap))
+    gap.is_uncertain |= is_blind or (not (is_certain or gap.is_partial or gap.is_routine) and _may_be_out_of_touch(gap))
     _end_reign(reports, imported)
-    is_takeover = gap.began_unseen and reports.first is reports.last and not gap.ended_earlier
-    gap.figure_ns = _figure(gap) or (gap.at_most_ns if is_blind or is_takeover else _figure(gap))
+    is_unseen_failover = gap.began_unseen and reports.first is reports.last and not gap.ended_earlier
+    gap.figure_ns = _figure(gap) or (gap.at_most_ns if is_blind or is_unseen_failover else _figure(gap))
 
 
 def _at_least(reports: GapReports, clues: list[Clue], imported: Imported, is_certain: bool) -> int:
@@ -77,18 +79,18 @@ def _at_least(reports: GapReports, clues: list[Clue], imported: Imported, is_cer
     gap, last, lost = reports.gap, reports.last, list(_signs_of_loss(reports, clues))
     left = {host: max(state.time, gap.since) for host, state in reports.departures.items()}
     if any(clue.kind == "unclear" and left.get(clue.host, gap.until) < clue.time <= gap.until for clue in clues):
-        gap.is_doubtful, gap.fades_out = True, gap.fades_out or not reports.claims
+        gap.is_uncertain, gap.fades_out = True, gap.fades_out or not reports.claims
         return 0
     is_unproven = reports.fall == "unknown" or (not is_certain and gap.length_ns > NEAR_NS)
     was_away = gap.new_leader != gap.old_leader or gap.length_ns > TIMEOUT_MAX_NS
     is_challenger = is_unproven and was_away and reports.first.host == gap.new_leader
     if is_challenger and gap.epoch is None and imported.has_quorum:
-        gap.is_doubtful = True  # the winner may have been cut off, while another server led
+        gap.is_uncertain = True  # the winner may have been cut off, while another server led
         return 0
     if last and (reports.has_silence or not is_certain) and _may_hide_a_leader(reports):
         asked = [clue.time for clue in clues if (clue.kind, clue.host) == ("transfer", last.host)]
         attempts = [reports.last_attempts.get(last.host, last.time), *(time for time in asked if time <= last.time)]
-        lost, gap.is_doubtful = [Moment(last.host, max(attempts))], True
+        lost, gap.is_uncertain = [Moment(last.host, max(attempts))], True
     shortest = (_apart(start, end, imported, -1) for end in _last_leaderless(reports, is_certain) for start in lost)
     return max([0, *filter(None, shortest)])
 
@@ -99,7 +101,7 @@ def _end_reign(reports: GapReports, imported: Imported) -> None:
     if old is None or gap.last_seen is None:
         return
     gap.began_unseen = not (_is_loss_logged(reports) or gap.is_same_leadership)
-    gap.is_doubtful |= gap.began_unseen
+    gap.is_uncertain |= gap.began_unseen
     gap.cause = "unknown" if gap.cause == "resigned" and _is_back(reports) else gap.cause
     if gap.began_unseen or (gap.began_earlier and gap.seen_by == [old.host] and imported.has_quorum):
         old.until, old.ends_unseen = max(old.since, gap.last_seen), True
@@ -126,7 +128,7 @@ def _figure(gap: Gap) -> int | None:
     is_open = gap.new_leader is None and gap.length_ns > (gap.at_least_ns or 0) + slack_ns
     if gap.began_unseen and gap.length_ns > 10 * (gap.at_least_ns or 0):
         return None  # the election after a start is only the end of it
-    if gap.is_doubtful or is_open or (gap.began_earlier and gap.length_ns < max(500_000, gap.at_least_ns or 0)):
+    if gap.is_uncertain or is_open or (gap.began_earlier and gap.length_ns < max(500_000, gap.at_least_ns or 0)):
         return gap.at_least_ns if (gap.at_least_ns or 0) >= 500_000 else None
     return gap.length_ns if gap.length_ns >= 500_000 or gap.new_leader else None
 

@@ -100,13 +100,13 @@ class Gap(LeaderChange):
     """The old leader's last sign of life."""
     began_unseen: bool = False
     """Whether no line shows the loss of the old leader, but only a later start or a successor."""
-    is_doubtful: bool = False
+    is_uncertain: bool = False
     """Whether the time from `since` to `until` says little about its length, so that only the bounds count."""
 
     @property
     def weight_ns(self) -> int:
         """The length by which gaps are compared.  A mere upper bound must not outrank a gap that the logs show."""
-        return (self.at_least_ns if self.is_doubtful else self.figure_ns) or 0
+        return (self.at_least_ns if self.is_uncertain else self.figure_ns) or 0
 
 
 class Flapping(msgspec.Struct):
@@ -166,7 +166,7 @@ def write(folder: Path, incident: Incident) -> None:
 def read(folder: Path) -> Incident | None:
     """The incident in a folder; None if there is none, or it is damaged."""
     try:
-        document = msgspec.json.decode(files.read(folder / FILE_NAME))
+        document = msgspec.json.decode(files.read_saved(folder / FILE_NAME))
         with suppress(TypeError, KeyError):  # `convert` says what is wrong
             for gap in document["gaps"]:
                 gap["cause"] = _OLD_CAUSES.get(gap["cause"], gap["cause"])

@@ -182,7 +182,7 @@ class LossFinder:
             return loss._replace(cause="transferred", fault=fault)
         at = min(max(loss.time, impact.since), impact.until)
         if self._run.replication:
-            return self._by_deciders(loss, impact, [other for other in impacts if other.since <= at <= other.until])
+            return self._by_coordinators(loss, impact, [other for other in impacts if other.since <= at <= other.until])
         return self._by_voters(loss, impact, impacts, at)
 
     def _by_voters(self, loss: Loss, impact: Impact, impacts: Sequence[Impact], at: int) -> Loss | None:
@@ -200,21 +200,23 @@ class LossFinder:
         lost.discard(leader)
         if self._is_quorum_without(lost | hit, at):
             return None
-        cut_off = impact.cut and not self._is_quorum_without(hit, at)
-        servers = self._in_order(hit if cut_off else lost | hit)
-        return loss._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
+        is_isolated = impact.cut_links and not self._is_quorum_without(hit, at)
+        servers = self._in_order(hit if is_isolated else lost | hit)
+        return loss._replace(cause="isolated" if is_isolated else "lost-quorum", fault=fault, servers=servers)
 
-    def _by_deciders(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
+    def _by_coordinators(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
         """The same for a primary, which needs no replica.  Sentinels that are down depose nobody."""
         leader, run, fault = loss.leadership.host, self._run, impact.fault
         assert run.replication is not None
         if leader in fault.affected("program") and fault.parameters.get("process") == run.replication.agent:
             return loss._replace(cause="paused", fault=fault)
-        cut = {host for host in run.deciders if any((leader, host) in other.cut for other in impacts)}
-        if any((leader, host) in impact.cut for host in cut) and 2 * len(cut) > len(run.deciders):
-            return loss._replace(cause="cut-off", fault=fault, servers=self._in_order(cut))
-        lost = {host for host in run.deciders if any(other.keeps_from(leader, host) for other in impacts)}
-        is_enough = any(impact.keeps_from(leader, host) for host in lost) and 2 * len(lost) >= len(run.deciders)
+        unreachable = {host for host in run.coordinators if any((leader, host) in other.cut_links for other in impacts)}
+        if any((leader, host) in impact.cut_links for host in unreachable) and 2 * len(unreachable) > len(
+            run.coordinators
+        ):
+            return loss._replace(cause="isolated", fault=fault, servers=self._in_order(unreachable))
+        lost = {host for host in run.coordinators if any(other.keeps_from(leader, host) for other in impacts)}
+        is_enough = any(impact.keeps_from(leader, host) for host in lost) and 2 * len(lost) >= len(run.coordinators)
         return loss._replace(cause="store-lost", fault=fault) if is_enough and run.replication.holds_lock else None
 
     def _challenge(self, leadership: Leadership, time: int, end: int) -> _Challenge | None:
@@ -274,7 +276,7 @@ class LossFinder:
         kept = {host for host in self._voters_at(time) if any(impact.keeps_from(leader, host) for impact in impacts)}
         absent = (kept | self._not_running(time)) - {leader}
         left = self._in_order(self._not_following(loss.leadership, time) - absent)
-        loss = loss._replace(fault=self._suspect([leader, *left, *self._run.deciders], time))
+        loss = loss._replace(fault=self._suspect([leader, *left, *self._run.coordinators], time))
         if noticed is not None and noticed.host == leader and noticed.time == time:
             return loss._replace(cause="resigned")
         may_report_no_followers = left and noticed is None

@@ -32,7 +32,7 @@ Cause = Literal[
     "failed",  # it logged another error that ended its role
     "transferred",  # it was asked to hand the lead over
     "removed",  # it was removed from the members
-    "cut-off",  # one fault cut it off from a quorum, or from the store of its lease
+    "isolated",  # one fault cut it off from a quorum, or from the store of its lease
     "refused",  # that store refused its connections
     "store-lost",  # that store did not work
     "store-slow",  # that store answered too late, or not at all
@@ -80,7 +80,7 @@ CAUSES: dict[Cause, CauseWords] = {
     "failed": CauseWords("error", in_logs="{witness} failed with an error"),
     "transferred": CauseWords("asked to step down", "{old} {hit} asked to step down", "{old} handed the lead over"),
     "removed": CauseWords("removed", "{old} {was} {probably}removed from the members"),
-    "cut-off": CauseWords("cut off", "{old} {hit} cut off from {servers}"),
+    "isolated": CauseWords("cut off", "{old} {hit} cut off from {servers}"),
     "refused": CauseWords("refused", "{old} {was} refused by {servers}", "{old}'s store denied it access"),
     "store-lost": CauseWords("store unavailable", "the store {was} unavailable", "{old} lost contact with its store"),
     "store-slow": CauseWords(
@@ -125,7 +125,7 @@ class LeaderChange(msgspec.Struct):
         epoch: The new leader's epoch or term, or its fencing token; None if the system reports none.
         new_op: The index of the op that shows the new leadership; None if there was none.
         group: The group, in a system that elects many leaders; otherwise None.
-        cause: Why the old leader was lost, such as "killed", "paused" or "cut-off"; "start" in the first election.
+        cause: Why the old leader was lost, such as "killed", "paused" or "isolated"; "start" in the first election.
         fault: The id of the fault to blame, such as "f2"; None if there is none.
         inferred: Whether a run's history only suggests the cause.
     """

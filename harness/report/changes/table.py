@@ -64,7 +64,7 @@ class ChangeTable(NamedTuple):
 
     title: str
     noun: str
-    """What one row is, such as "takeover"."""
+    """What one row is, such as "failover"."""
     lead: list[str]
     """The paragraphs above the table."""
     headings: list[str]

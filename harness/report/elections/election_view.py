@@ -38,11 +38,11 @@ from onethrone.harness.report.election_text import (
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.elections.election_story import election_story, most_notable
+from onethrone.harness.report.elections.election_explanation import explain_election, most_notable
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
 from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.outages import Stretches
 from onethrone.harness.report.server_logs.logs import ServerLogs
-from onethrone.harness.report.story import NO_STORY, Story
 
 LONG_NS = 3_000_000_000
 """A stretch without a leader is long if it lasts this long, or as long as the system's bound."""
@@ -112,7 +112,7 @@ class ElectionView(NamedTuple):
     changes: ChangeTable
     stretches: list[Stretch]
     chart: Chart | None
-    story: Story
+    explanation: Explanation
     """Of the most notable election; without lines if no leader fell."""
 
 
@@ -135,7 +135,9 @@ def election_view(
     words, elections, stretches = timeline.words, elections_of(timeline, table), Stretches(timeline)
     notable = most_notable(elections, table.run.convergence_ns)
     loss = notable.loss if notable else None
-    story = election_story(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_STORY
+    explanation = (
+        explain_election(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_EXPLANATION
+    )
     return ElectionView(
         _table(elections, notable, table.run, timeline, logs, rows_max),
         [
@@ -143,7 +145,7 @@ def election_view(
             for since, until, number in _long_stretches(table, violations, timeline.group, math.ceil(rows_max / 10))
         ],
         _chart(elections, words),
-        story,
+        explanation,
     )
 
 
@@ -212,10 +214,10 @@ def _long_stretches(
     table: Table, violations: Sequence[Violation], group: str | None, count_max: int
 ) -> list[tuple[int, int, int | None]]:
     """Since and until when each lasted, and the number of its violation."""
-    broken = [
+    violated = [
         (violation.since, violation.until, number)
         for number, violation in enumerate(violations, 1)
-        if violation.promise == "convergence" and violation.group == group
+        if violation.guarantee == "convergence" and violation.group == group
         if violation.since is not None and violation.until is not None
     ][:count_max]
     long_ns = min(LONG_NS, table.run.convergence_ns)
@@ -223,9 +225,9 @@ def _long_stretches(
     others = [
         (since, until, None)
         for since, until in longest
-        if until - since >= long_ns and not any(a - long_ns < since and until < b + long_ns for a, b, _ in broken)
+        if until - since >= long_ns and not any(a - long_ns < since and until < b + long_ns for a, b, _ in violated)
     ]
-    return sorted([*broken, *others], key=lambda stretch: stretch[:2])
+    return sorted([*violated, *others], key=lambda stretch: stretch[:2])
 
 
 def _server_accounts(

@@ -99,8 +99,8 @@ def _verdict_row(name: str, verdict: Verdict) -> Row:
     return {
         "key": name,
         "name": visible(verdict.group_name(name)),
-        "status": {True: "held", False: "broken", "unknown": "unknown"}[group.valid],
-        "broken": group.broken,
+        "status": {True: "held", False: "violated", "unknown": "inconclusive"}[group.valid],
+        "violated": group.violated,
         "epochs": group.epochs,
         "longest_s": format_value(group.longest_without_leader_s),
         "leaderless_s": format_value(group.longest_leaderless_s),

@@ -11,8 +11,8 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.incident import of_ops
 from onethrone.harness.report.changes.incident_file import Gap
+from onethrone.harness.report.changes.lease_failovers import lease_changes
 from onethrone.harness.report.changes.record import LeaderChange
-from onethrone.harness.report.changes.takeovers import lease_changes
 from onethrone.harness.report.elections.groups import group_of
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.timeline.connectivity import table_of

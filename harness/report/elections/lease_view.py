@@ -6,19 +6,25 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.leases.excuses import EXCUSES
+from onethrone.checker.leases.allowances import ALLOWANCES
 from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.causes.leases import describe_takeover, takeover_story
+from onethrone.harness.report.causes.leases import describe_lease_failover, explain_lease_failover
 from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.changes.lease_failovers import (
+    SLACK_NS,
+    LeaseFailover,
+    began_together,
+    lease_failovers_of,
+    overlapping,
+)
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, most_important, tally
-from onethrone.harness.report.changes.takeovers import SLACK_NS, Takeover, began_together, overlapping, takeovers_of
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_from, tell
 from onethrone.harness.report.formatting import US, duration, sentence, visible
-from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
 from onethrone.harness.report.timeline.drawing import leader_row
 from onethrone.harness.report.violations import span_of
 
@@ -41,8 +47,8 @@ class LimitRow(NamedTuple):
     """An overlap that no lease can prevent."""
 
     limit: Violation
-    excuse: str
-    story: Story
+    cause: str
+    explanation: Explanation
 
 
 class LeaseView(NamedTuple):
@@ -56,7 +62,7 @@ class LeaseView(NamedTuple):
     """The longest first."""
     limit_count: int
     longest_overlap: tuple[int, int] | None
-    story: Story
+    explanation: Explanation
     """Of the longest limit, or else of the slowest takeover."""
     data: dict[str, Any]
     """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a leadership."""
@@ -71,12 +77,12 @@ def lease_view(
     if timeline.lease is None:
         return None
     overlaps = [(number, violation) for number, violation in enumerate(violations, 1) if violation.code == "overlap"]
-    takeovers, numbered = takeovers_of(timeline), [*overlaps, *((None, limit) for limit in limits)]
-    rows = [_row(timeline, takeover, numbered) for takeover in takeovers]
-    slowest = max(zip(takeovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
+    failovers, numbered = lease_failovers_of(timeline), [*overlaps, *((None, limit) for limit in limits)]
+    rows = [_row(timeline, failover, numbered) for failover in failovers]
+    slowest = max(zip(failovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
     longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
-    limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
-    story = story_from(takeover_story(timeline, slowest[0]), record) if slowest else NO_STORY
+    limit_rows = [LimitRow(limit, _describe_cause(limit), tell(record, limit)) for limit in longest]
+    explanation = explanation_from(explain_lease_failover(timeline, slowest[0]), record) if slowest else NO_EXPLANATION
     spans = [span for _, overlap in numbered for span in overlap.spans]
     gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
     return LeaseView(
@@ -86,7 +92,7 @@ def lease_view(
         limit_rows,
         len(limits),
         max(spans, key=lambda span: span[1] - span[0], default=None),
-        limit_rows[0].story if limit_rows else story,
+        limit_rows[0].explanation if limit_rows else explanation,
         _data(timeline, gaps, numbered),
     )
 
@@ -99,8 +105,8 @@ def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequenc
     tokens = ["" if own.token is None else str(own.token) for own in leaderships.all]  # as texts: they may have 64 bits
     limits_first = sorted(overlaps, key=lambda pair: pair[0] is not None)  # so that violations are drawn over them
     drawn = [_overlap_data(timeline, overlap, is_limit=number is None) for number, overlap in limits_first]
-    acts = [span.acts for span, _ in spans]
-    return leader_row(bars, gaps) | {"lease": {"tokens": tokens, "acts": acts, "overlaps": drawn}}
+    report_counts = [span.report_count for span, _ in spans]
+    return leader_row(bars, gaps) | {"lease": {"tokens": tokens, "reportCounts": report_counts, "overlaps": drawn}}
 
 
 def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> dict[str, Any]:
@@ -114,12 +120,12 @@ def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> 
         "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
         "stale": hosts.index(leaderships[0].host) if has_older else None,
         "isLimit": is_limit,
-        "message": f"This is no violation, because {_excuse(overlap)}." if is_limit else "",
+        "message": f"This is no violation, because {_describe_cause(overlap)}." if is_limit else "",
     }
 
 
-def _excuse(limit: Violation) -> str:
-    return EXCUSES.get(limit.excuse or "", "no lease can prevent it")
+def _describe_cause(limit: Violation) -> str:
+    return ALLOWANCES.get(limit.explained_by or "", "no lease can prevent it")
 
 
 def _length_ns(overlap: Violation) -> int:
@@ -151,27 +157,27 @@ def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
     )
 
 
-def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[_Overlap]) -> ChangeRow:
-    disruption, again = takeover.blame.disruption, " again" if takeover.new_leader == takeover.old_leader else ""
+def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> ChangeRow:
+    disruption, again = failover.blame.disruption, " again" if failover.new_leader == failover.old_leader else ""
     return ChangeRow(
-        takeover,
-        (takeover.until, None),
-        sentence(describe_takeover(timeline, takeover), timeline.transitions),
+        failover,
+        (failover.until, None),
+        sentence(describe_lease_failover(timeline, failover), timeline.transitions),
         [],
-        [Figure(duration(takeover.until - disruption.since) if disruption else ""), _in_between(takeover, overlaps)],
-        visible(takeover.new.host),
-        again + ("" if takeover.epoch is None else f", token\u00a0{takeover.epoch}"),
+        [Figure(duration(failover.until - disruption.since) if disruption else ""), _in_between(failover, overlaps)],
+        visible(failover.new.host),
+        again + ("" if failover.epoch is None else f", token\u00a0{failover.epoch}"),
     )
 
 
-def _in_between(takeover: Takeover, overlaps: Sequence[_Overlap]) -> Figure:
-    old, new = takeover.old, takeover.new
+def _in_between(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> Figure:
+    old, new = failover.old, failover.new
     for number, overlap in overlaps:
         since, until = span_of(overlap)
         is_then = since <= min(old.until, new.until) + SLACK_NS and new.since <= until
         if is_then and {old.host, new.host} == set(overlap.servers):
             both = f"both acted {describe_spans(overlap.spans)}" if overlap.spans else "the old holder acted again"
             return Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (a limit)", link="limits")
-    if takeover.length_ns < 0:
-        return Figure(f"the old holder's last act was seen {duration(-takeover.length_ns)} later")
-    return Figure(f"nobody acted for {duration(takeover.length_ns)}")
+    if failover.length_ns < 0:
+        return Figure(f"the old holder's last act was seen {duration(-failover.length_ns)} later")
+    return Figure(f"nobody acted for {duration(failover.length_ns)}")

@@ -51,16 +51,16 @@ _ALIKE: dict[Cause, tuple[str, ...]] = {
     "failed": ("crashed",),
     "paused": _STALLED,
     "disk-failed": ("disk-failing",),
-    "store-slow": ("store-slow", "cut-off"),
-    "store-lost": ("store-lost", "store-slow", "cut-off", "refused"),
+    "store-slow": ("store-slow", "isolated"),
+    "store-lost": ("store-lost", "store-slow", "isolated", "refused"),
     "store-error": ("store-lost", "refused"),
-    "lock-lost": (*_STALLED, "cut-off", "store-lost", "store-slow"),
-    "lost-quorum": ("lost-quorum", "cut-off", "abandoned"),
+    "lock-lost": (*_STALLED, "isolated", "store-lost", "store-slow"),
+    "lost-quorum": ("lost-quorum", "isolated", "abandoned"),
     "deposed": ("deposed", "disrupted"),
     "disconnected": (*_DEAD, "refuse"),
     "unresolved": ("dns", "new-address"),
-    "silent": (*_DEAD, *_STALLED, "cut-off"),
-    "unreachable": (*_DEAD, *_STALLED, "cut-off"),
+    "silent": (*_DEAD, *_STALLED, "isolated"),
+    "unreachable": (*_DEAD, *_STALLED, "isolated"),
     "unknown": (),
 }
 """For a cause in logs, the causes and the kinds of fault in a run that would be logged so.  Any other is its own."""
@@ -154,17 +154,17 @@ def _cause_and_length(
         yield "the logs show no gap"
         return
     blamed = next((fault for fault in faults if fault.id == change.fault), None)
-    kind = blamed.kind if blamed else ""
-    causes = {kind} if kind in _TROUBLES else {change.cause, kind}
-    causes |= {fault.kind for fault in faults if fault.kind == "dns" and _overlaps(fault, change)}
+    fault_type = blamed.type if blamed else ""
+    causes = {fault_type} if fault_type in _TROUBLES else {change.cause, fault_type}
+    causes |= {fault.type for fault in faults if fault.type == "dns" and _overlaps(fault, change)}
     if causes.intersection(_ALIKE.get(gap.cause, (gap.cause,))) <= set(_DEAD if gap.kept_running else ()):
-        cause = f"{change.cause}{f' ({kind})' if kind else ''}"
+        cause = f"{change.cause}{f' ({fault_type})' if fault_type else ''}"
         theirs = "is not in the logs" if gap.cause == "unknown" else f"was {gap.cause}"
         yield visible(f"the incident's cause {theirs}, and the run's was {cause}")
     is_open = gap.new_leader is None and not gap.has_unnamed_successor
     (least_ns, most_ns), length_ns = _likely_ns(gap), max(change.length_ns, BRIEF_NS)
     is_unknown = not (gap.figure_ns or least_ns or is_open) and (gap.at_most_ns or math.inf) > FACTOR * TIMEOUT_NS
-    stalled = blamed.started if blamed and kind in _STALLED else None  # a run counts a stalled leader as leading
+    stalled = blamed.started if blamed and fault_type in _STALLED else None  # a run counts a stalled leader as leading
     is_shorter = least_ns > FACTOR * max(length_ns, change.until - (stalled or change.since))
     if is_unknown or is_shorter or (length_ns > FACTOR * most_ns and not is_open):
         yield f"the incident's outage lasted {gap_length(gap)}, and the run's {duration(max(0, change.length_ns))}"
@@ -172,7 +172,7 @@ def _cause_and_length(
 
 def _likely_ns(gap: Gap) -> tuple[int, int]:
     """The bounds of an outage, if the clocks agree and no failure went unnoticed for long."""
-    is_upper_bound = gap.ended_earlier or gap.is_doubtful
+    is_upper_bound = gap.ended_earlier or gap.is_uncertain
     least_ns = gap.at_least_ns or (0 if is_upper_bound else gap.figure_ns or 0)
     likely_ns = max(least_ns, gap.figure_ns or 0) + TIMEOUT_NS
     return least_ns, likely_ns if gap.at_most_ns is None else max(min(gap.at_most_ns, likely_ns), BRIEF_NS)

@@ -20,7 +20,7 @@ OPS_MAX = 20_000
 
 def shown_ops(view: IncidentView, count: int) -> range:
     """The indexes of the ops that the page is made from: all `count`, or those around its story."""
-    middle = next((line.op for line in view.story.lines if line.op is not None), 0)
+    middle = next((line.op for line in view.explanation.lines if line.op is not None), 0)
     first = max(0, min(middle - OPS_MAX // 2, count - OPS_MAX))
     return range(first, first + OPS_MAX)
 
@@ -52,8 +52,8 @@ def group_data(incident: Incident, group: str | None, hosts: Sequence[str]) -> d
     bars = [(own.epoch, hosts.index(own.host), own.since, end if own.until is None else own.until) for own in leaders]
     links: dict[str, Any] = {key: [] for key in ("atoms", "majority", "t", "a", "l", "rt", "rh", "ru")}
     gaps = [gap for gap in incident.gaps if gap.group == group]
-    outages = [[gap.since // US, gap.until // US, gap_length(gap)] for gap in gaps if not gap.is_doubtful]
-    unknown = [[_first_doubt(gap) // US, gap.until // US, gap_length(gap)] for gap in gaps if gap.is_doubtful]
+    outages = [[gap.since // US, gap.until // US, gap_length(gap)] for gap in gaps if not gap.is_uncertain]
+    unknown = [[_uncertain_since(gap) // US, gap.until // US, gap_length(gap)] for gap in gaps if gap.is_uncertain]
     others = (own for own in incident.leaders if own.group == group and own.host not in hosts)
     primaries = [span for own in others for span in _at_work(own, gaps, end)]
     spans = {"outages": outages, "unknown": unknown, "primaries": primaries}
@@ -68,5 +68,5 @@ def _at_work(leader: Leader, gaps: Sequence[Gap], end: int) -> list[tuple[int, i
     return [(since, until, leader.host) for since, until in zip(times[::2], times[1::2], strict=True)]
 
 
-def _first_doubt(gap: Gap) -> int:
+def _uncertain_since(gap: Gap) -> int:
     return gap.last_seen if gap.began_unseen and gap.last_seen is not None else gap.since

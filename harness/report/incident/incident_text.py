@@ -33,21 +33,21 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
     """A few lines about an imported history or its folder.  Raises HistoryError."""
     view = incident_view(path, verdict, incident, ROWS_MAX)
     assert view is not None
-    gap, report, is_invalid = notable_gap(view.incident), report_path(path), verdict.valid is False
+    gap, report, is_failed = notable_gap(view.incident), report_path(path), verdict.valid is False
     gap = gap if gap and not (gap.is_routine and gap.new_leader) else None
     files = plural(sum(bool(file.servers) for file in view.files), "file")
-    doubt = _main_doubt(view, verdict)
+    caveat = _main_caveat(view, verdict)
     rows = {
         "Proof": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
         "Cause": [*_cause_lines(gap, view)] if gap else [],
         "Also": [*_other_lines(gap, view)],
         "Read": [f"{files} of {view.system}, {view.span}"],
-        "Doubt": [doubt] if is_invalid and doubt else [],
-        "Unknown": [] if is_invalid else [f"Logs never prove a cluster valid. {doubt}".strip()],
+        "Doubt": [caveat] if is_failed and caveat else [],
+        "Unknown": [] if is_failed else [f"Logs never prove a cluster valid. {caveat}".strip()],
         "Report": [str(report)] if report.is_file() else [],
         "Next": [steps_after_import(path)[0].command],
     }
-    return with_rows(colored(view.judgment if is_invalid else view.headline, verdict.valid), rows.items()) + "\n"
+    return with_rows(colored(view.verdict_text if is_failed else view.headline, verdict.valid), rows.items()) + "\n"
 
 
 def _cause_lines(gap: Gap, view: IncidentView) -> Iterator[str]:
@@ -79,14 +79,14 @@ def _other_lines(main: Gap | None, view: IncidentView) -> Iterator[str]:
     yield from filter(None, [wording.placeholders()])
 
 
-def _main_doubt(view: IncidentView, verdict: Verdict) -> str:
+def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
     """The first of: what was left out, what may be misread, whose log is missing, and what was assumed."""
     files, clocks = view.imported.files, view.imported.clocks.values()
     problems = [f"{file.path}: {[*file.notes, 'not recognized'][0]}" for file in files if not file.servers]
     problems += (
         [] if view.incident.is_complete else ["There are too many elections. Use --since to see the later ones."]
     )
-    problems += doubts(verdict)
+    problems += caveats(verdict)
     problems += [view.wording.clue(total.first) for total in view.incident.symptoms if total.first.kind == "unclear"]
     problems += [f"{file.path}: {note}" for file in files if file.servers for note in file.notes]
     are_times_unsure = any(file.year == "assumed" for file in files) or any(clock.steps for clock in clocks)
@@ -101,8 +101,8 @@ def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> st
     if view is None:
         return ""
     step, report = steps_after_import(path)[0], report_path(path)
-    is_invalid = verdict.valid is False
-    opening = [view.judgment if is_invalid else "", view.headline, view.details, *view.flapping, view.unlogged]
+    is_failed = verdict.valid is False
+    opening = [view.verdict_text if is_failed else "", view.headline, view.details, *view.flapping, view.unlogged]
     blocks = [
         [line for line in opening if line],
         _titled("Proof:", [*proof_lines(path, verdict, view)]),
@@ -111,8 +111,8 @@ def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> st
         _titled("Files:", [*file_lines(view)]),
         ["Servers:", *table(view.servers)] if view.servers else [],
         _titled("Assumed:", [f"- {assumption}" for assumption in view.assumptions]),
-        _titled("Notes:", [f"- {visible(note)}" for note in doubts(verdict)]),
-        [] if is_invalid else [view.judgment],
+        _titled("Notes:", [f"- {visible(note)}" for note in caveats(verdict)]),
+        [] if is_failed else [view.verdict_text],
         [*_guess_lines(path)],
         [*([f"Report: {report}"] if report.is_file() else []), f"{step.label}:", f"  {step.command}"],
     ]
@@ -127,9 +127,9 @@ def _guess_lines(path: Path) -> Iterator[str]:
         yield f"The guessed faults are in {path / 'schedule.toml'}, which says what you need to run them."
 
 
-def doubts(verdict: Verdict) -> list[str]:
+def caveats(verdict: Verdict) -> list[str]:
     """The verdict's reasons and notes, except the reason that every import has."""
-    return [*(reason.message for reason in verdict.unknown if reason.code != "faults-unknown"), *verdict.notes]
+    return [*(reason.message for reason in verdict.inconclusive if reason.code != "faults-unknown"), *verdict.notes]
 
 
 def proof_lines(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]:

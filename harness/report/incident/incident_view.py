@@ -12,16 +12,16 @@ from onethrone.checker.imported import Imported, ImportedClock, ImportedFile
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes.lines import StoryLine
+from onethrone.harness.report.causes.lines import ExplanationLine
 from onethrone.harness.report.changes.incident import of_history
 from onethrone.harness.report.changes.incident_causes import ROOTS
 from onethrone.harness.report.changes.incident_file import FILE_NAME, Clue, Gap, Incident, Leader, SymptomCount
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, Quote, most_important
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
 from onethrone.harness.report.formatting import duration, sentence, thousands, visible
 from onethrone.harness.report.incident.incident_words import SIGNS, Wording, gap_bounds, gap_length, notable_gap
 from onethrone.harness.report.incident.wall_clock import WallClock
-from onethrone.harness.report.story import NO_STORY, Story
 from onethrone.harness.results.run_op import run_of
 
 MARGIN_NS = 1_000_000_000
@@ -58,7 +58,7 @@ class IncidentView(NamedTuple):
     details: str
     flapping: list[str]
     """A sentence on each period of flapping, except the one in the headline."""
-    story: Story
+    explanation: Explanation
     """The story of the gap that the report opens on."""
     group: str | None
     """The group of that gap."""
@@ -74,7 +74,7 @@ class IncidentView(NamedTuple):
     assumptions: list[str]
     unlogged: str
     """A sentence on the servers without a log."""
-    judgment: str
+    verdict_text: str
     wording: Wording
     imported: Imported
 
@@ -106,7 +106,7 @@ def incident_view(
         headline,
         " ".join(filter(None, [wording.details(), "" if incident.is_complete else f"{cut} Use --since to see more."])),
         flapping,
-        _story(gap, incident, wording) if gap else NO_STORY,
+        _explanation(gap, incident, wording) if gap else NO_EXPLANATION,
         gap.group if gap else None,
         gap if gap and not gap.is_routine else None,
         gap_length(gap, SIGNS) if gap else "",
@@ -117,13 +117,13 @@ def incident_view(
         [(visible(host), _server_text(host, imported, clock)) for host in run.ensemble],
         [visible(assumption) for assumption in imported.assumptions],
         _unlogged(run, incident),
-        _judgment(verdict),
+        _verdict_text(verdict),
         wording,
         imported,
     )
 
 
-def _judgment(verdict: Verdict) -> str:
+def _verdict_text(verdict: Verdict) -> str:
     worst = (sentence(violation.message, violation.servers) for violation in verdict.worst_first[:1])
     return visible(" ".join([verdict.headline or verdict.summary, *worst]))
 
@@ -212,27 +212,27 @@ def _uncertainty(gap: Gap, imported: Imported) -> str:
     files = [file for file in imported.files if not set(file.servers).isdisjoint(gap.clocks)]
     error_ns = max(gap.error_ns, *(file.resolution_ns for file in files), 0)
     clocks = [imported.clocks.get(host, ImportedClock()) for host in gap.clocks if host != imported.reference]
-    if not gap.figure_ns or gap.is_routine or gap.is_doubtful:
+    if not gap.figure_ns or gap.is_routine or gap.is_uncertain:
         return ""
     if len(gap.clocks) > 1 and (gap.error_ns > gap.length_ns or not all(clock.is_bounded for clock in clocks)):
         return visible(f"if the clocks of {join_with_and(gap.clocks)} agree")
     return f"± {duration(error_ns)}" if error_ns > 2_000_000 else ""
 
 
-def _story(gap: Gap, incident: Incident, wording: Wording) -> Story:
+def _explanation(gap: Gap, incident: Incident, wording: Wording) -> Explanation:
     def step(clue: Clue) -> str:
         is_fall = clue.kind == "LOOKING" and clue.host == gap.old_leader
         return visible(f"{clue.host} no longer leads.") if is_fall else f"{wording.clue(clue)}."
 
-    lines = [StoryLine(clue.time, step(clue), clue.op, clue.host) for clue in (*gap.clues, *gap.hints)]
+    lines = [ExplanationLine(clue.time, step(clue), clue.op, clue.host) for clue in (*gap.clues, *gap.hints)]
     leader = next((own for own in incident.leaders if own.op == gap.new_op), None)
     if leader:
         is_own, name = gap.clocks[-1] == leader.host, wording.leader(leader)
         lines = [line for line in lines if line.op != leader.op]
         text = f"{name} leads." if is_own else f"{visible(gap.clocks[-1])} follows {name}."
-        lines.append(StoryLine(gap.until, text, leader.op, leader.host if is_own else gap.clocks[-1]))
+        lines.append(ExplanationLine(gap.until, text, leader.op, leader.host if is_own else gap.clocks[-1]))
     if gap.began_unseen and gap.last_seen is not None and gap.last_seen < gap.since:
-        lines.append(StoryLine(gap.last_seen, visible(f"{gap.old_leader} is last seen leading."), None, None))
+        lines.append(ExplanationLine(gap.last_seen, visible(f"{gap.old_leader} is last seen leading."), None, None))
     lines.sort(key=lambda line: line.time)
     bursts = (
         burst for burst in incident.flapping if burst.group == gap.group and burst.since <= gap.since <= burst.until
@@ -241,7 +241,7 @@ def _story(gap: Gap, incident: Incident, wording: Wording) -> Story:
     since, until = min(span.since, lines[0].time), max(span.until, min(lines[-1].time, gap.until + 60 * MARGIN_NS))
     margin = max(MARGIN_NS, (until - since) // 4)
     focus = (max(0, since - margin), min(incident.length_ns, until + margin))
-    return Story(wording.cause(gap), lines, [], gap.seen_by, focus)
+    return Explanation(wording.cause(gap), lines, [], gap.seen_by, focus)
 
 
 def _symptom_rows(incident: Incident, wording: Wording, near: int, rows_max: int) -> list[SymptomRow]:
@@ -326,5 +326,5 @@ def _unlogged(run: RunOp, incident: Incident) -> str:
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
     sentence = f"There is no log of {names}: only the other servers mention {'them' if hosts[1:] else 'it'}."
     is_unconfirmed = (hosts or len(run.ensemble) < 2) and any(leader.until is None for leader in incident.leaders)
-    doubt = "A server may learn of a change late, so the last seconds are uncertain." if is_unconfirmed else ""
-    return visible(f"{sentence if hosts else ''} {doubt}".strip())
+    caveat = "A server may learn of a change late, so the last seconds are uncertain." if is_unconfirmed else ""
+    return visible(f"{sentence if hosts else ''} {caveat}".strip())

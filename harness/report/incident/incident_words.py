@@ -83,7 +83,7 @@ def notable_gap(incident: Incident) -> Gap | None:
 
 def _leanings(gap: Gap) -> tuple[bool, bool]:
     """Whether the true time may be longer than the gap's figure, and whether it may be shorter."""
-    if gap.is_doubtful or gap.figure_ns != gap.length_ns:
+    if gap.is_uncertain or gap.figure_ns != gap.length_ns:
         return gap.figure_ns == gap.at_least_ns, gap.figure_ns != gap.at_least_ns
     return gap.began_earlier or not (gap.new_leader or gap.has_unnamed_successor), gap.ended_earlier
 
@@ -189,15 +189,15 @@ class Wording:
                 return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor"
             faded = f"{who} for {length} at {at}; the logs do not show how that ended"
             return faded if gap.fades_out else f"{who} from {at} until the logs end"
-        return self._takeover_headline(gap)
+        return self._failover_headline(gap)
 
-    def _takeover_headline(self, gap: Gap) -> str:
+    def _failover_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
         if gap.old_leader is None:
             wait = f", after {length} without one" if (gap.figure_ns or 0) >= INSTANT_NS else ""
             return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}"
         successor = "it was elected again" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
-        if (gap.began_earlier or gap.ended_earlier) and (gap.figure_ns or 0) < INSTANT_NS and not gap.is_doubtful:
+        if (gap.began_earlier or gap.ended_earlier) and (gap.figure_ns or 0) < INSTANT_NS and not gap.is_uncertain:
             return f"{gap.old_leader} lost the lead at {at}, and {successor}"
         proviso = ", if their clocks agree" if len(gap.clocks) > 1 and gap.figure_ns and _needs_clocks(gap) else ""
         return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}{proviso}"
@@ -208,10 +208,10 @@ class Wording:
         verb = "were" if len(hosts) > 1 else "was"
         wins = f"{join_with_and(hosts[:5])} won an election, but {verb} not established in these logs." if hosts else ""
         unclear = sum(total.count for total in self._incident.symptoms if total.first.kind == "unclear")
-        doubt = f"This may be incomplete: we do not understand {plural(unclear, 'line')} about a {self._words.leader}."
+        caveat = f"This may be incomplete: we do not understand {plural(unclear, 'line')} about a {self._words.leader}."
         failed = sum(total.count for total in self._incident.symptoms if total.first.kind == "failover-failed")
         wins = f"{plural(failed, 'failover')} failed." if failed else wins
-        return visible(" ".join(filter(None, [self._losses(), wins, doubt if unclear else "", self.placeholders()])))
+        return visible(" ".join(filter(None, [self._losses(), wins, caveat if unclear else "", self.placeholders()])))
 
     def placeholders(self) -> str:
         """A sentence on the addresses that never led; empty if there are none."""

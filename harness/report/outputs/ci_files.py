@@ -40,7 +40,7 @@ class CiFiles(NamedTuple):
 
     def write_verdict(self, valid: Valid, text: str) -> None:
         """Report on many runs.  The first line of `text` is the verdict."""
-        word = "valid" if valid is True else "invalid" if valid is False else "unknown"
+        word = "passed" if valid is True else "failed" if valid is False else "inconclusive"
         self.write(verdict_junit(self.name, valid, text), verdict_summary(f"{self.name}: {word}", text))
 
     def write_error(self, error: str) -> None:

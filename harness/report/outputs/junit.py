@@ -16,7 +16,7 @@ import re
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from onethrone.checker.damage import describe_causes, worst_first
+from onethrone.checker.impact import describe_causes, worst_first
 from onethrone.checker.results import Result, Valid, Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path, rerun_command
@@ -38,11 +38,11 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
     suites = ET.Element("testsuites", name="onethrone")
     suite = ET.SubElement(suites, "testsuite", name=clean(name))
     case = add_case(suite, VERDICT_CASE, name, verdict.run.get("length_s", 0.0))
-    lines = [failure, verdict.summary, *verdict.reasons, _story(path, verdict), *_pointers(path)]
+    lines = [failure, verdict.summary, *verdict.reasons, _explanation(path, verdict), *_pointers(path)]
     _add_verdict(case, verdict.valid, failure, "\n".join(filter(None, lines)))
     for result in verdict.results:
-        _add_promise(case := add_case(suite, result.name, name, 0.0), result)
-        _add_fault_damage(case, [damage for damage in verdict.fault_damage if damage.promise == result.name])
+        _add_guarantee(case := add_case(suite, result.name, name, 0.0), result)
+        _add_fault_impact(case, [impact for impact in verdict.fault_impact if impact.guarantee == result.name])
     return document(suites)
 
 
@@ -59,12 +59,12 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
     if valid is False:
         add_result(case, "failure", message, text)
     elif failure or valid == "unknown":
-        add_result(case, "error", message, text, "harness" if failure else "unknown")
+        add_result(case, "error", message, text, "harness" if failure else "inconclusive")
     else:
         ET.SubElement(case, "system-out").text = clean(text)
 
 
-def _story(path: Path, verdict: Verdict) -> str:
+def _explanation(path: Path, verdict: Verdict) -> str:
     with warn_on_error(f"{path}: the story cannot be told"):
         if incident := incident_text.render(path, verdict):
             return f"\n{incident}"
@@ -77,26 +77,26 @@ def _pointers(path: Path) -> list[str]:
     return [f"report: {report}" if report.is_file() else "", f"again: {rerun_command(resolve(path))}"]
 
 
-def _add_promise(case: ET.Element, result: Result) -> None:
+def _add_guarantee(case: ET.Element, result: Result) -> None:
     reasons = result.reasons or [result.status]
-    if result.status == "invalid":
+    if result.status == "failed":
         lines = [f"At {v.time / 1e9:.3f} s: {v.message}" for v in worst_first([result])[:VIOLATIONS_SHOWN]]
         lines += [f"... and {more} more"] if (more := result.violation_count - len(lines)) else []
         add_result(case, "failure", lines[0], "\n".join(lines))
-    elif result.status == "unknown":
-        add_result(case, "error", reasons[0], "\n".join(reasons), "unknown")
+    elif result.status == "inconclusive":
+        add_result(case, "error", reasons[0], "\n".join(reasons), "inconclusive")
     elif result.known_limits:  # as pytest writes an xfail
         lines = [f"Known limit, at {v.time / 1e9:.3f} s: {v.message}" for v in result.known_limits[:VIOLATIONS_SHOWN]]
         add_result(case, "skipped", lines[0], "\n".join(lines))
-    elif result.status != "valid":
+    elif result.status != "passed":
         message = ": ".join([status_of(result), *result.reasons[:1]])
         add_result(case, "skipped", message, message)
 
 
-def _add_fault_damage(case: ET.Element, damage: list[Violation]) -> None:
-    if damage:
-        lines = [f"At {one.time / 1e9:.3f} s: {one.message}" for one in damage[:VIOLATIONS_SHOWN]]
-        ET.SubElement(case, "system-out").text = clean("\n".join([f"Damage from {describe_causes(damage)}:", *lines]))
+def _add_fault_impact(case: ET.Element, impact: list[Violation]) -> None:
+    if impact:
+        lines = [f"At {one.time / 1e9:.3f} s: {one.message}" for one in impact[:VIOLATIONS_SHOWN]]
+        ET.SubElement(case, "system-out").text = clean("\n".join([f"Damage from {describe_causes(impact)}:", *lines]))
 
 
 # ---- elements --------------------------------------------------------------------------------------------------------
@@ -108,7 +108,7 @@ def add_case(suite: ET.Element, name: str, kind: str, seconds: float) -> ET.Elem
     return ET.SubElement(suite, "testcase", name=clean(name), classname=classname, time=f"{seconds:.3f}")
 
 
-def add_result(case: ET.Element, tag: str, message: str, text: str, kind: str = "promise") -> None:
+def add_result(case: ET.Element, tag: str, message: str, text: str, kind: str = "guarantee") -> None:
     """Make a case a "failure", an "error", or "skipped"."""
     attributes = {"message": clean(message)} | ({} if tag == "skipped" else {"type": kind})
     ET.SubElement(case, tag, attributes).text = clean(text)

@@ -24,6 +24,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.build import build
 from onethrone.harness.report.changes.table import ChangeTable
+from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
 from onethrone.harness.report.incident import incident_text
 from onethrone.harness.report.incident.incident_view import IncidentView
@@ -31,8 +32,7 @@ from onethrone.harness.report.incident.wall_clock import WallClock
 from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.report.outputs.page import start_time, system_and_version
 from onethrone.harness.report.server_logs.logs import LogLine
-from onethrone.harness.report.story import Story
-from onethrone.harness.report.violations import DamageCard
+from onethrone.harness.report.violations import ImpactCard
 from onethrone.harness.results import packed_run, version
 from onethrone.harness.results.folder import resolve
 
@@ -50,19 +50,19 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
     view, system = build(path, verdict), system_and_version(path)
     if "incident" in view:
         return "\n\n".join(_incident(path, verdict, view["incident"])) + "\n"
-    story: Story = view["opening"]
+    explanation: Explanation = view["opening"]
     parts = [
         *_headline(system, verdict, view),
-        *_story(story),
+        *_explanation(explanation),
         *_comparison(view),
         *_contract(view),
         *_finding(view),
         *_commands(path, verdict),
-        *_log_lines(view["story_log"], verdict.election.contender),
+        *_log_lines(view["explanation_log"], verdict.election.contender),
         *_violations(view["violated"]),
         *_members(view),
         *_limits(view),
-        *_fault_damage(verdict),
+        *_fault_impact(verdict),
         "### Set-up",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
         *_proof(path, verdict),
@@ -75,7 +75,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
     view, system = build(path, verdict), system_and_version(path)
     if "incident" in view:
         return "\n\n".join(_incident(path, verdict, view["incident"])) + "\n"
-    word = "invalid" if verdict.valid is False else "valid" if verdict.valid is True and not failure else "unknown"
+    word = "failed" if verdict.valid is False else "passed" if verdict.valid is True and not failure else "inconclusive"
     seed = f", seed {view['run']['seed']}" if view["run"]["seed"] else ""
     rows = (f"| {text(result.name)} | {_status(result)} |" for result in verdict.results)
     parts = [
@@ -83,7 +83,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
         text(truncate(failure, SUMMARY_MAX)),
         text(truncate(verdict.summary, SUMMARY_MAX)),
         "\n".join(["| promise | result |", "|---|---|", *rows]),
-        *(_story(view["opening"]) if verdict.valid is False else ()),
+        *(_explanation(view["opening"]) if verdict.valid is False else ()),
         *_comparison(view),
         *_finding(view),
         "### Not shown" if verdict.reasons else "",
@@ -104,18 +104,18 @@ def status_of(result: Result) -> str:
 
 
 def _status(result: Result) -> str:
-    return f"**broken {plural(result.violation_count, 'time')}**" if result.status == "invalid" else status_of(result)
+    return f"**broken {plural(result.violation_count, 'time')}**" if result.status == "failed" else status_of(result)
 
 
 def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[str]:
-    damage = [damage.text for damage in verdict.damage]
+    impact = [impact.text for impact in verdict.impact]
     subject = f"{system}: " if system else ""
-    if damage:
-        yield f"## {text(subject + damage[0])}"
-        yield text(" ".join([*damage[1:], view["unharmed"]]))
-    elif doubts := view["doubts"]:
-        yield f"## {text(f'{subject}Unknown: {doubts[0].title}')}"
-        yield "\n".join(f"- {text(message)}" for doubt in doubts for message in doubt.messages)
+    if impact:
+        yield f"## {text(subject + impact[0])}"
+        yield text(" ".join([*impact[1:], view["unharmed"]]))
+    elif reason_groups := view["reason_groups"]:
+        yield f"## {text(f'{subject}Unknown: {reason_groups[0].title}')}"
+        yield "\n".join(f"- {text(message)}" for group in reason_groups for message in group.messages)
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
         yield text(verdict.details)
@@ -123,24 +123,24 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
     yield from map(text, (verdict.longest.sentence, Untestable(verdict.untestable.faults).sentence))
 
 
-def _story(story: Story) -> Iterator[str]:
-    if story.lines:
+def _explanation(explanation: Explanation) -> Iterator[str]:
+    if explanation.lines:
         yield "### What happened"
-        yield from filter(None, [text(story.why)])
+        yield from filter(None, [text(explanation.why)])
         yield "\n".join(
             f"{number}. **{timestamp(line.time)}** {text(line.text)}{' *(inferred)*' if line.inferred else ''}"
-            for number, line in enumerate(story.lines, 1)
+            for number, line in enumerate(explanation.lines, 1)
         )
 
 
 def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]:
     """The whole report on imported logs."""
-    damage = [damage.text for damage in verdict.damage[:1]]
-    sentences = [*damage, view.headline, view.details, *view.flapping, view.unlogged]
+    impact = [impact.text for impact in verdict.impact[:1]]
+    sentences = [*impact, view.headline, view.details, *view.flapping, view.unlogged]
     headline, details = sentences[0], sentences[1:]
     yield f"## {text(f'{view.system}: {headline}')}"
     yield text(" ".join([*details, f"From logs of {view.span}."]))
-    yield text(view.judgment)
+    yield text(view.verdict_text)
     blocks = {
         "Proof": incident_text.proof_lines(path, verdict, view),
         "What else the servers logged": incident_text.symptom_lines(view, verdict),
@@ -151,7 +151,11 @@ def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]
         if block := list(lines):
             yield from (f"### {title}", fenced(block, "text"))
     yield "### Servers, clocks and assumptions"
-    facts = [*(f"{host}: {about}" for host, about in view.servers), *view.assumptions, *incident_text.doubts(verdict)]
+    facts = [
+        *(f"{host}: {about}" for host, about in view.servers),
+        *view.assumptions,
+        *incident_text.caveats(verdict),
+    ]
     yield "\n".join(f"- {text(fact)}" for fact in facts)
     step = steps_after_import(path)[0]
     yield from (f"### {step.label}", fenced([f"$ {step.command}"], "console"))
@@ -201,16 +205,16 @@ def _limits(view: Mapping[str, Any]) -> Iterator[str]:
     if (lease := view.get("lease")) and lease.limits:
         yield "### Overlaps that broke no promise"
         yield "\n".join(
-            f"- At {timestamp(row.limit.since)}: {text(row.story.why)}" for row in lease.limits[:PROOFS_MAX]
+            f"- At {timestamp(row.limit.since)}: {text(row.explanation.why)}" for row in lease.limits[:PROOFS_MAX]
         )
         yield text(lease.advice)
 
 
-def _fault_damage(verdict: Verdict) -> Iterator[str]:
-    if verdict.fault_damage:
+def _fault_impact(verdict: Verdict) -> Iterator[str]:
+    if verdict.fault_impact:
         yield "### Damage that the faults did"
-        yield text(verdict.fault_damage_text)
-        yield "\n".join(f"- At {timestamp(one.time)}: {text(one.message)}" for one in verdict.fault_damage[:PROOFS_MAX])
+        yield text(verdict.fault_impact_text)
+        yield "\n".join(f"- At {timestamp(one.time)}: {text(one.message)}" for one in verdict.fault_impact[:PROOFS_MAX])
 
 
 def _finding(view: Mapping[str, Any]) -> Iterator[str]:
@@ -238,11 +242,11 @@ def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
         )
 
 
-def _violations(cards: Sequence[DamageCard]) -> Iterator[str]:
+def _violations(cards: Sequence[ImpactCard]) -> Iterator[str]:
     if cards:
         yield "### What broke"
         yield "\n".join(
-            f"- **{text(card.damage)}** Promised: {text(card.statement)} "
+            f"- **{text(card.impact)}** Promised: {text(card.statement)} "
             f"At {timestamp(card.rows[0].violation.time)}: {text(card.rows[0].message)}."
             for card in cards
         )
@@ -261,8 +265,8 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
         yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])
         yield "Store", ", ".join(host["name"] for host in view["hosts"] if host["role"] != "candidate")
     yield "Run", ", ".join([hosts, *where, duration(run["end"]), *seed])
-    kinds = verdict.counts.get("faults_verified", {})
-    yield "Faults", f"{faults['verified']} verified: {', '.join(kinds)}" if kinds else ""
+    fault_types = verdict.counts.get("faults_verified", {})
+    yield "Faults", f"{faults['verified']} verified: {', '.join(fault_types)}" if fault_types else ""
     yield "Server errors", "; ".join(error.description for error in verdict.reported_errors[:PROOFS_MAX])
     yield "Started", "" if run["simulated"] else start_time(path)
     yield "Judged by", f"Onethrone {version.full()}"

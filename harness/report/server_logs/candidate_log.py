@@ -34,10 +34,10 @@ def in_words(line: str) -> str:
     except JSON_ERRORS:
         return line
     if record.f == "act":
-        act = record.line or "ACT" + ("" if record.token is None else f" {record.token}")
+        printed = record.line or "ACT" + ("" if record.token is None else f" {record.token}")
         notes = [f"after {plural(record.folded, 'more act')}"] if record.folded else []
         notes += ["the last for now"] if record.last else []
-        return f"{act}   ({'; '.join(notes)})" if notes else act
+        return f"{printed}   ({'; '.join(notes)})" if notes else printed
     events = {
         f"(the harness reads this as {record.f.upper()})": bool(record.f),
         f"(the process starts, with pid {record.started})": record.started is not None,

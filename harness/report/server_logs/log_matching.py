@@ -111,7 +111,7 @@ class Matcher:
         self._scanned = 0
         """The lines before this one are too early for the next op."""
         self._searches = 0
-        self.doubtful: set[int] = set()
+        self.uncertain: set[int] = set()
         """The ops whose match is good enough to estimate a time, but not to name the line."""
 
     def matches(self) -> list[tuple[ServerOp, int]]:
@@ -161,7 +161,7 @@ class Matcher:
         best = max(ranks)
         _, is_same_time, likeness, *_ = best
         if not is_same_time and likeness < (1 if op.error_ns <= PRECISE_NS else 2):
-            self.doubtful.add(op.op)
+            self.uncertain.add(op.op)
         return rows[ranks.index(best)]
 
     def _lines_ahead(self) -> dict[int, bytes]:
@@ -211,7 +211,7 @@ class Matcher:
             if row is not None:
                 start = row + 1
                 if not op.quote:
-                    self.doubtful.add(op.op)
+                    self.uncertain.add(op.op)
                 yield op, row
             elif (misses := misses + 1) > MISSES_MAX:
                 return

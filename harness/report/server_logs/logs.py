@@ -207,7 +207,7 @@ class ServerLogs:
         offset = None if windows or wall_offset is None else zone_offset(file, wall_offset, timeline.now)
         matcher = Matcher(file, ops, None if skews else offset)
         matches = [(op, rows[op.op]) for op in ops if op.op in rows] if windows else matcher.matches()
-        for op, row in (match for match in matches if match[0].op not in matcher.doubtful):
+        for op, row in (match for match in matches if match[0].op not in matcher.uncertain):
             if windows or op.op not in self.sources or file.name == _EVENTS:
                 self.sources[op.op] = (file, row)
             if op.is_error:

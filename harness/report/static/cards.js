@@ -57,9 +57,9 @@ const blockedCard = (lane, blocked) => {
 };
 const memberCard = (lane, member) =>
   card(`${lane.host.name}: ${describeMember(member)}`, [...spanRows(member.a, member.b), ['change', member.why]]);
-const actingCard = (r) => {
-  const acts = String(run.lease.acts[run.leaderships.indexOf(r)]);
-  return card(`${run.hosts[r.h].name} acts${epochOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', acts]]);
+const workingCard = (r) => {
+  const reportCount = String(run.lease.reportCounts[run.leaderships.indexOf(r)]);
+  return card(`${run.hosts[r.h].name} acts${epochOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', reportCount]]);
 };
 const candidateCard = (lane, k) => {
   const title = `${lane.host.name}: ${doingOf(roleOf(lane.s[k]))}${epochOf(lane.e[k], ' with ')}`;
@@ -75,7 +75,7 @@ const leadershipCard = (r) => {
 };
 const faultCard = (f) => {
   const [requested, started, undoRequested, ended] = f.t;
-  return card(`${f.kind} ${f.id}`, [
+  return card(`${f.type} ${f.id}`, [
     ['fault', f.description],
     ['op', String(f.i)],
     ['parameters', f.parameters],
@@ -135,11 +135,11 @@ const serviceCard = (lane, k) => {
 const cardOf = (hit, whole) => {
   if (hit.limit) return card('A limit of every lease', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
   if (hit.violation) {
-    const { n, promise, t, a, b, message } = hit.violation;
-    const hasBound = !run.lease || promise === 'takeover';
-    const bound = ['time bound', hasBound ? `${duration(t - a)}, until ${timestamp(t)}` : ''];
-    const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), bound];
-    return card(`Violation ${n}: ${promise}`, rows, message);
+    const { n, guarantee, t, a, b, message } = hit.violation;
+    const hasDeadline = !run.lease || guarantee === 'failover';
+    const deadline = ['time bound', hasDeadline ? `${duration(t - a)}, until ${timestamp(t)}` : ''];
+    const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), deadline];
+    return card(`Violation ${n}: ${guarantee}`, rows, message);
   }
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
@@ -151,7 +151,7 @@ const cardOf = (hit, whole) => {
       ['details', hit.phase.details],
     ]);
   if (hit.gap) return card(run.wording.gap, spanRows(...hit.gap));
-  if (hit.leadership) return (run.lease ? actingCard : leadershipCard)(hit.leadership);
+  if (hit.leadership) return (run.lease ? workingCard : leadershipCard)(hit.leadership);
   if (hit.fault) return faultCard(hit.fault);
   if (isService(hit.lane)) return serviceCard(hit.lane, hit.k);
   return isCandidate(hit.lane) ? candidateCard(hit.lane, hit.k) : stateCard(hit.lane, hit.k, whole);

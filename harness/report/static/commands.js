@@ -26,13 +26,21 @@ const right = () => pan(0.2);
 const next = () => changeLeadership(1);
 const previous = () => changeLeadership(-1);
 
-const showStory = () => {
-  showGroup(run.storyGroup);
+const showExplanation = () => {
+  showGroup(run.explanationGroup);
   selection.marker = null;
   showFocus();
 };
 
-const buttons = { in: zoomIn, out: zoomOut, all: showAll, story: showStory, next, previous, violation: nextViolation };
+const buttons = {
+  in: zoomIn,
+  out: zoomOut,
+  all: showAll,
+  explanation: showExplanation,
+  next,
+  previous,
+  violation: nextViolation,
+};
 
 export const focusTimeline = () => {
   byId('board').scrollIntoView({ block: 'nearest' });
@@ -56,7 +64,7 @@ const anywhere = {
   '-': zoomOut,
   _: zoomOut,
   0: showAll,
-  s: showStory,
+  s: showExplanation,
   ',': () => step(-1),
   '.': () => step(1),
   n: next,

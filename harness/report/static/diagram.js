@@ -95,21 +95,21 @@ const messageLabels = (chosen, from, columns) => {
   return [...labels.values()];
 };
 const markLabel = ({ t, lane, k, fault, happens }, columns) => {
-  const text = fault ? `${fault.kind} ${fault.id} ${happens}` : describeState(lane, k);
+  const text = fault ? `${fault.type} ${fault.id} ${happens}` : describeState(lane, k);
   const name = fault ? 'fault' : 'state';
   return label(t, columns.at(lane.index), 7, text, columns, { toLeft: true, bold: true, name });
 };
 /* Where a violation stands: an instant; or where its span begins, where its bound is over, and where it ends. */
 const instantsOf = (v) => {
-  if (v.a === null) return [{ v, t: v.t, text: `✕ ${v.n} ${v.promise}` }];
+  if (v.a === null) return [{ v, t: v.t, text: `✕ ${v.n} ${v.guarantee}` }];
   return [
-    { v, t: v.a, text: `✕ ${v.n} ${v.condition || v.promise} from here on` },
-    { v, t: v.t, text: `✕ ${v.n} ${v.promise}: the time bound runs out` },
+    { v, t: v.a, text: `✕ ${v.n} ${v.condition || v.guarantee} from here on` },
+    { v, t: v.t, text: `✕ ${v.n} ${v.guarantee}: the time bound runs out` },
     { v, t: v.b, text: `✕ ${v.n} until here, ${duration(v.b - v.a)}` },
   ];
 };
 const violationLabel = ({ t, text }, columns) =>
-  label(t, LEFT, 0, text, columns, { bold: true, name: 'broken' });
+  label(t, LEFT, 0, text, columns, { bold: true, name: 'violated' });
 
 /* Gives each label the lowest row above its instant where no other of that instant stands; returns how many rows each
    instant has. */
@@ -226,7 +226,7 @@ const drawMark = ({ t, lane, k, fault, happens }, columns, scale) => {
 };
 const drawViolation = ({ v, t }, width, scale) => {
   const y = scale.at(t);
-  const mark = svgElement('g', { class: t === v.t ? 'broken' : 'broken edge' });
+  const mark = svgElement('g', { class: t === v.t ? 'violated' : 'violated edge' });
   mark.append(svgElement('title', {}, v.message), svgElement('line', { x1: LEFT - 6, x2: width, y1: y, y2: y }));
   return mark;
 };

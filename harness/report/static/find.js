@@ -55,12 +55,12 @@ const findText = (text, add, isFull) => {
   const holds = (line) => line.toLowerCase().includes(text);
   const holders = (lines) => new Set(lines.flatMap((line, n) => (holds(line) ? [n] : [])));
   for (const f of run.faults) {
-    if (f.id.toLowerCase() === text || holds(f.kind) || holds(f.description)) {
+    if (f.id.toLowerCase() === text || holds(f.type) || holds(f.description)) {
       add(`${f.id}: ${f.description}`, f.t[0], () => goToFault(f));
     }
   }
   for (const v of run.allViolations) {
-    if (holds(`${v.promise} ${v.message}`)) add(`✕ ${v.n} ${v.message}`, v.t, () => goToViolation(v.n));
+    if (holds(`${v.guarantee} ${v.message}`)) add(`✕ ${v.n} ${v.message}`, v.t, () => goToViolation(v.n));
   }
   if (!run.rest) return;
   const { texts } = run.rest;

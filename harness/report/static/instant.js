@@ -127,8 +127,8 @@ const describeLease = (t, cluster) => {
 };
 const describeMajority = (t, cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
-  const hasDeciders = run.hosts.some(({ role }) => role === 'decider');
-  const lack = hasDeciders
+  const hasCoordinators = run.hosts.some(({ role }) => role === 'coordinator');
+  const lack = hasCoordinators
     ? 'No healthy, eligible server has enough deciders'
     : 'No majority is known to be healthy and connected';
   if (!cluster.majority) return `${lack}, so no ${run.words.leader} is required.`;
@@ -137,7 +137,7 @@ const describeMajority = (t, cluster) => {
     isService(lane) ? isSound(lane) : isInMajority(lane, cluster) || isOutside(lane, t),
   );
   if (isWhole) return `All ${run.roster ? 'members are up and connected' : 'servers are up, and no link is cut'}.`;
-  const healthy = hasDeciders ? 'Healthy, and in reach of the deciders' : 'A majority is up and connected';
+  const healthy = hasCoordinators ? 'Healthy, and in reach of the deciders' : 'A majority is up and connected';
   return `${healthy}: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 

@@ -10,11 +10,11 @@ import { DOWN, LEADING, PAUSED, epochOf, run } from './run.js';
 import { xOf } from './view.js';
 
 const WIDTH_MIN = 3;
-const LAST_ACT = 1e6; // the sure overlap ends one act before the last one; that sliver gets its color too
+const LAST_WORK_REPORT = 1e6; // the sure overlap ends one act before the last one; that sliver gets its color too
 
 export const isCandidate = (lane) => lane.host.role === 'candidate';
 /* A service reports nothing: it runs, or is down. */
-export const isService = (lane) => ['service', 'decider'].includes(lane.host.role);
+export const isService = (lane) => ['service', 'coordinator'].includes(lane.host.role);
 export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane) && !isService(lane);
 /* A store of one server has no elections to speak of. */
 export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
@@ -26,8 +26,8 @@ const namesOf = (hosts) => hosts.map((h) => run.hosts[h].name).join(' and ');
 
 /* Who acts at `t`, as a sentence. */
 export const describeActing = (t) => {
-  const acts = (h) => run.leaderships.some((r) => r.h === h && r.a <= t && t <= r.b);
-  const hosts = [...run.hosts.keys()].filter(acts);
+  const isWorking = (h) => run.leaderships.some((r) => r.h === h && r.a <= t && t <= r.b);
+  const hosts = [...run.hosts.keys()].filter(isWorking);
   return hosts.length ? `${namesOf(hosts)} ${hosts.length > 1 ? 'act' : 'acts'}.` : 'Nobody acts.';
 };
 
@@ -52,7 +52,7 @@ export const drawOverlaps = (top) => {
       const length = duration(b - a);
       drawPart(a, b, top, color, [`${both} for ${length}`, `both for ${length}`, length]);
       for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
-        const until = r.b - b < LAST_ACT ? r.b : b;
+        const until = r.b - b < LAST_WORK_REPORT ? r.b : b;
         const texts = [doing + epochOf(r.e), doing];
         if (drawPart(Math.max(a, r.a), until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
       }

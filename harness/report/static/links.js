@@ -3,7 +3,7 @@ import { focusTimeline } from './commands.js';
 import { byId, element } from './elements.js';
 import { showGroup } from './groups.js';
 import { showOp } from './history.js';
-import { goToStory, goToTime, goToViolation } from './navigation.js';
+import { goToExplanation, goToTime, goToViolation } from './navigation.js';
 
 const COPIED_MS = 1500;
 
@@ -23,7 +23,7 @@ const follow = (event) => {
   const { violation, from, to } = link.dataset;
   showGroup(groupOf(link));
   if (violation) goToViolation(Number(violation));
-  else if (link.closest('#story')) goToStory(Number(from));
+  else if (link.closest('#explanation')) goToExplanation(Number(from));
   else if (from) goToTime(Number(from), Number(to || from));
   focusTimeline();
 };

@@ -50,7 +50,7 @@ const listen = () => {
 const load = async () => {
   await readTimeline();
   showOpening();
-  const times = [...run.violations.slice(0, 1), ...[...run.story].reverse()].map(({ t }) => t);
+  const times = [...run.violations.slice(0, 1), ...[...run.explanation].reverse()].map(({ t }) => t);
   const [leadership] = run.leaderships;
   selection.instant = times.find((t) => view.from <= t && t <= view.until) ?? leadership?.a ?? view.from;
   redraw();

@@ -82,7 +82,7 @@ export const goToTime = (t, until = t) => {
   show(t, until);
 };
 /* To a time of the story, without losing the rest of it from sight. */
-export const goToStory = (t) => {
+export const goToExplanation = (t) => {
   const [from, until] = run.focus || run.observed;
   goToTime(t);
   if (from <= t && t <= until) showFocus();

@@ -8,7 +8,7 @@ import { drawInstant, setInstant } from './instant.js';
 import { noteAt } from './notes.js';
 import { memberAt } from './roster.js';
 import { run } from './run.js';
-import { storyLineAt } from './story.js';
+import { explanationLineAt } from './explanation.js';
 import { isOnLeaders, isOnUpperLeader, spanRowAt } from './timeline.js';
 import { pan, schedule, selection, setView, timeAt, view, xOf, zoom } from './view.js';
 
@@ -41,7 +41,7 @@ const findAt = (x, y) => {
     if (span?.isLimit) return { limit: span };
     return span ? { violation: span } : null;
   }
-  const line = storyLineAt(x, y) || noteAt(x, y);
+  const line = explanationLineAt(x, y) || noteAt(x, y);
   if (line) return { line };
   const fault = faultAt(x, y);
   if (fault) return { fault };

@@ -33,9 +33,9 @@ export const run = {
   words: null, // the system's own (checker/vocabulary.py)
   wording: null, // for the row of leaders, with or without a lease
   observed: [0, 0], // from the first start of a server to the end of the last quorum
-  wholeStory: [], // its lines: the number `n`, the time `t`, the host `h` or null, and `text`
-  storyGroup: 0,
-  story: [], // the same, but empty while another group is shown
+  wholeExplanation: [], // its lines: the number `n`, the time `t`, the host `h` or null, and `text`
+  explanationGroup: 0,
+  explanation: [], // the same, but empty while another group is shown
   focus: null, // the span that the page opens on
   group: 0, // the index of the group that is shown
   allViolations: [], // worst first; `g` is the index of a violation's group, or null if it concerns all
@@ -204,12 +204,12 @@ const OF_GROUP = [
   'violations',
   'spans',
   'spanRows',
-  'story',
+  'explanation',
 ];
 const groups = [];
 const readGroup = () => {
   run.violations = run.allViolations.filter(({ g }) => g === null || g === run.group);
-  run.story = run.group === run.storyGroup ? run.wholeStory : [];
+  run.explanation = run.group === run.explanationGroup ? run.wholeExplanation : [];
   run.lanes = run.lanes.map(laneOf);
   readLeaderships(run.leaderships);
   readConnectivity();

@@ -52,7 +52,7 @@ const showSpaceTime = (from, until) => {
   if (!box) return;
   shown = [Math.max(0, from), Math.min(run.end, until)];
   drawSpaceTime();
-  const flag = box.querySelector('.broken line');
+  const flag = box.querySelector('.violated line');
   box.scrollTop = flag ? flag.getAttribute('y1') - box.clientHeight * 0.7 : 0;
 };
 /* The timeline's window. */

@@ -16,7 +16,7 @@ let unfolded = [];
 const setPrinting = (printing) => {
   insertDeferredNow();
   if (printing) {
-    const folded = [...document.querySelectorAll('#broke details:not([open]), #ops:not([open])')];
+    const folded = [...document.querySelectorAll('#violated details:not([open]), #ops:not([open])')];
     folded.forEach((e) => {
       e.open = true;
     });

@@ -16,7 +16,7 @@ import { drawNotes, layoutNotes, notesTop } from './notes.js';
 import { drawOverview, layoutOverview } from './overview.js';
 import { layoutPicture } from './picture.js';
 import { run } from './run.js';
-import { drawStory, layoutStory, storyTop } from './story.js';
+import { drawExplanation, layoutExplanation, explanationTop } from './explanation.js';
 import { drawWith, selection, view, xOf } from './view.js';
 
 const SPANS_TOP = AXIS + PHASE;
@@ -40,7 +40,7 @@ export const layoutTimeline = () => {
   if (size.width < 1) return;
   size.gutter = size.width < 640 ? 58 : 92;
   shortened.clear();
-  leadersTop = layoutFaults(layoutNotes(layoutStory(SPANS_TOP + run.spanRows * SPAN + 3)));
+  leadersTop = layoutFaults(layoutNotes(layoutExplanation(SPANS_TOP + run.spanRows * SPAN + 3)));
   let y = leadersTop + BAR + 2 * GAP + 2;
   const firstStore = run.lanes.find(isBeside);
   for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
@@ -71,7 +71,7 @@ const drawGutter = () => {
   ctx.fillRect(0, 0, size.gutter, size.height);
   ctx.fillStyle = colors.line;
   ctx.fillRect(size.gutter - 1, AXIS, 1, size.height);
-  if (storyTop() !== null) drawName('story', storyTop() + 9, colors.dim, 11);
+  if (explanationTop() !== null) drawName('story', explanationTop() + 9, colors.dim, 11);
   if (notesTop() !== null) drawName('notes', notesTop() + 8, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
   drawName(run.wording.row, leadersTop + BAR / 2, colors.dim, 11);
@@ -138,7 +138,7 @@ export const drawTimeline = () => {
   drawClients();
   const leftOut = drawArrows();
   drawSelection();
-  drawStory();
+  drawExplanation();
   drawGutter();
   drawOverview();
   showLegend();

@@ -13,10 +13,10 @@ import msgspec
 from onethrone.checker.schema import Role
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.faults import fault_data
 from onethrone.harness.report.formatting import US, compact, truncate, visible
 from onethrone.harness.report.members import roster_data
-from onethrone.harness.report.story import Story
 from onethrone.harness.report.timeline.lanes import Lanes
 from onethrone.harness.report.violations import ViolationRow, violation_data
 
@@ -35,7 +35,11 @@ def observed(timeline: Timeline) -> tuple[int, int]:
 
 
 def run_data(
-    timeline: Timeline, lanes: Lanes, opening: Story, violations: Sequence[ViolationRow], on_timeline: Mapping[str, int]
+    timeline: Timeline,
+    lanes: Lanes,
+    opening: Explanation,
+    violations: Sequence[ViolationRow],
+    on_timeline: Mapping[str, int],
 ) -> Row:
     """What all groups share.  `on_timeline` has the groups that the page can show; any other is group -1."""
     lane_of = {host: lane for lane, host in enumerate(timeline.lanes)}
@@ -46,11 +50,11 @@ def run_data(
         "end": timeline.now // US,
         "observed": [time // US for time in observed(timeline)],
         "focus": opening.focus and [time // US for time in opening.focus],
-        "wholeStory": [
+        "wholeExplanation": [
             {"n": n, "t": line.time // US, "h": lane_of.get(line.host or ""), "text": line.text}
             for n, line in enumerate(opening.lines, 1)
         ],
-        "storyGroup": next(iter(groups), None) or 0,
+        "explanationGroup": next(iter(groups), None) or 0,
         "words": _words(timeline.words),
         "texts": lanes.texts.texts,
         "evidence": lanes.evidence.texts,

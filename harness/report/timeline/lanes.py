@@ -82,8 +82,8 @@ def _optional(numbers: Iterable[int | None]) -> list[int] | dict[str, Any]:
 
 
 def _encode_candidate(state: CandidateState) -> int:
-    acting, paused = ESTABLISHED + _ROLES["LEADING"] + _PHASES[None], _PAUSED + _PHASES[None]
-    return {"acting": acting, "paused": paused, "waiting": _ROLES["LOOKING"], "down": _ROLES["down"]}[state.doing]
+    working, paused = ESTABLISHED + _ROLES["LEADING"] + _PHASES[None], _PAUSED + _PHASES[None]
+    return {"working": working, "paused": paused, "waiting": _ROLES["LOOKING"], "down": _ROLES["down"]}[state.doing]
 
 
 def _encode(state: Transition) -> int:

@@ -3,7 +3,7 @@
 The model.  Every run takes the same steps.  It asks its `ElectionRules` at those that differ:
 
     step                    among servers                         through a lease
-    draw the faults         `nemesis.storm`                       `nemesis.lease_storm`, in units of the lease
+    draw the faults         `nemesis.generator`                       `nemesis.lease_generator`, in units of the lease
     start the servers       they are under test                   they are the store, and get their whole bound
     start the candidates    there are none                        the run begins with the first act
     end a wait              when the checker sees convergence     when one candidate acts steadily
@@ -14,7 +14,7 @@ The rule.  Code outside this package does not test the kind of election to choos
 Example:
 
     rules = rules_of(system)
-    schedule = rules.draw(plan, capabilities, run_value, limits)
+    schedule = rules.generate(plan, capabilities, run_value, limits)
     watch = rules.watch(recorder, monitor, run_op)
 """
 
@@ -54,7 +54,7 @@ class RunWatch:
             self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
 
     def outcome(self) -> str:
-        """Returns `CONVERGED` or `BOUND` if a wait is over now; otherwise ""."""
+        """Returns `CONVERGED` or `DEADLINE_PASSED` if a wait is over now; otherwise ""."""
         with self._lock:
             self.catch_up()
             return self._watch.outcome(self._recorder.now())
@@ -65,15 +65,15 @@ class RunWatch:
             self.catch_up()
             return self._watch.is_late(self._recorder.now())
 
-    def describe_bound(self) -> str:
-        """Returns what is still wrong, for a wait that has just ended as `BOUND`."""
-        return self._watch.describe_bound()
+    def describe_deadline(self) -> str:
+        """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
+        return self._watch.describe_deadline()
 
 
 class ElectionRules(Protocol):
     """The steps of a run that depend on the kind of election, for one system."""
 
-    def draw(
+    def generate(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
         """Draws a schedule from the plan's seed.
@@ -96,7 +96,7 @@ class ElectionRules(Protocol):
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields a warning for each part of a written schedule that cannot prove anything."""
 
-    def describe_untried(self, drawn: Schedule) -> str:
+    def describe_untried(self, generated: Schedule) -> str:
         """Returns a line that names the faults which a default run has and this schedule lacks; "" if it has all."""
 
     def describe_start(self) -> str:
@@ -115,7 +115,7 @@ class ElectionRules(Protocol):
             logs: The run's folder, for errors.
 
         Raises:
-            NoAct: No candidate acted.
+            NoWorkReported: No candidate acted.
             HostError: A host did not start its candidate.
         """
 

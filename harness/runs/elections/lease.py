@@ -10,21 +10,21 @@ import msgspec
 
 from onethrone.checker.history import Op
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
-from onethrone.checker.leases.watch import TakeoverWatch
+from onethrone.checker.leases.watch import LeaseFailoverWatch
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import LeaseTerms, RunOp
 from onethrone.checker.verdict import check
-from onethrone.checker.watch import PAST_BOUND, longest_clock_ns
-from onethrone.harness.plan.generator import allowances_s
+from onethrone.checker.watch import PAST_DEADLINE, longest_clock_ns
+from onethrone.harness.plan.generated_schedule import allowances_s
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections.first_act import await_first_act
+from onethrone.harness.runs.elections.first_work import await_first_work
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import System
-from onethrone.nemesis import lease_storm, storm
-from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
+from onethrone.nemesis import generator, lease_generator
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, DefaultUse, default_fault_types
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Impossible
@@ -41,11 +41,11 @@ class LeaseRules:
         self._profile = system.profile()
         self._lease = lease
 
-    def draw(
+    def generate(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
-        storm.check_kinds(plan.nemesis.kinds, BACKENDS)
-        return lease_storm.draw(
+        generator.check_fault_types(plan.nemesis.faults, BACKENDS)
+        return lease_generator.generate(
             run["seed"],
             self._roles(plan, capabilities, run),
             self._lease.duration_s,
@@ -62,33 +62,41 @@ class LeaseRules:
 
     def _roles(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
-    ) -> lease_storm.Roles:
+    ) -> lease_generator.Roles:
         """A kind is drawn for the store or for the candidates if all hosts of that role can do it."""
-        system, asked_for = self._system, plan.nemesis.kinds
+        system, asked_for = self._system, plan.nemesis.faults
 
-        def can_do(host: str, kind: str) -> bool:
-            return KINDS[kind].works_with(capabilities[host]) and kind not in system.server(host).unsupported_faults
+        def can_do(host: str, fault_type: str) -> bool:
+            return (
+                FAULT_TYPES[fault_type].works_with(capabilities[host])
+                and fault_type not in system.server(host).unsupported_faults
+            )
 
-        def kinds_of(role: Collection[str], where: Draw) -> list[str]:
+        def fault_types_of(role: Collection[str], where: DefaultUse) -> list[str]:
             """A fault of links has ends on hosts of both roles."""
-            wanted = asked_for or default_kinds(where)
-            return [k for k in wanted if all(can_do(host, k) for host in (capabilities if KINDS[k].shaped else role))]
+            wanted = asked_for or default_fault_types(where)
+            return [
+                k for k in wanted if all(can_do(host, k) for host in (capabilities if FAULT_TYPES[k].shaped else role))
+            ]
 
         run_op = msgspec.convert(run, RunOp)
         stores, candidates = run_op.voters, run_op.candidates
-        of_stores, of_candidates = kinds_of(stores, Draw.STORES), kinds_of(candidates, Draw.CANDIDATES)
-        return lease_storm.Roles(len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op))
+        of_stores, of_candidates = (
+            fault_types_of(stores, DefaultUse.STORES),
+            fault_types_of(candidates, DefaultUse.CANDIDATES),
+        )
+        return lease_generator.Roles(len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op))
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """None are known before the run.  The verdict says if no fault outlasted the lease."""
         return iter(())
 
-    def describe_untried(self, drawn: Schedule) -> str:
-        if not (untried := lease_storm.untried(drawn, drawn.servers - len(self._profile.candidates))):
+    def describe_untried(self, generated: Schedule) -> str:
+        if not (untried := lease_generator.untried(generated, generated.servers - len(self._profile.candidates))):
             return ""
         return (
             f"this run leaves out the {join_with_and(untried)}; "
-            "to try all, raise --time-limit, and check that --kinds, --never and --max-down allow them"
+            "to try all, raise --time-limit, and check that --faults, --never and --max-down allow them"
         )
 
     def describe_start(self) -> str:
@@ -100,23 +108,23 @@ class LeaseRules:
     def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         deployment.start_candidates(deadline_s)
         monitor.log("candidates are started; waiting for a first act")
-        await_first_act(deployment, monitor, self._profile, str(logs))
+        await_first_work(deployment, monitor, self._profile, str(logs))
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
         """The checker decides whether the candidates act together, so the verdict is sure to give the same reason."""
-        if len(monitor.view().acted) < 2:
+        if len(monitor.view().worked) < 2:
             return ""
         deployment.catch_up(CATCH_UP_S)
-        is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).unknown)
+        is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).inconclusive)
         return "the candidates seem to act together already" if is_unclear else ""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
-        return RunWatch(TakeoverWatch(monitor), recorder, run_op)
+        return RunWatch(LeaseFailoverWatch(monitor), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """The store elects its leader, an old lease runs out, and a candidate takes over."""
         store_s = (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
-        return store_s + PAST_BOUND * (self._lease.duration_s + (run.lease or self._lease).takeover_s)
+        return store_s + PAST_DEADLINE * (self._lease.duration_s + (run.lease or self._lease).failover_deadline_s)
 
     def describe_end(self, monitor: ClusterMonitor) -> str:
         """The epochs of the store are of no interest."""

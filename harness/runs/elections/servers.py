@@ -11,20 +11,20 @@ import msgspec
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
-from onethrone.checker.watch import PAST_BOUND, ConvergenceWatch, longest_clock_ns
-from onethrone.harness.plan import generator
+from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
+from onethrone.harness.plan import generated_schedule
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, resolve
+from onethrone.nemesis import generator
+from onethrone.nemesis.dns_rounds import DNS
+from onethrone.nemesis.faults import FAULT_TYPES, resolve
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import Changes
-from onethrone.nemesis.name_rounds import DNS
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import SUPPORTING, Context, Impossible
@@ -33,7 +33,7 @@ from onethrone.nemesis.targets import ClusterView
 REPORT_LAG_S = 0.15
 """Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
 
-_CLEAN_CUTS = ("isolate", "split", "halves", "shatter", FROM_STORE, FROM_PEERS)
+_CLEAN_PARTITIONS = ("isolate", "split", "halves", "shatter", FROM_STORE, FROM_PEERS)
 """The shapes that cut each pair of servers in both directions or not at all, and leave no server in between."""
 
 
@@ -44,15 +44,15 @@ class ServerRules:
         self._system = system
         self._profile = system.profile()
 
-    def draw(
+    def generate(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
-        return generator.draw(
+        return generated_schedule.generate(
             run,
             self._context(plan, capabilities, run),
             time_limit_s(plan, self._system),
             chosen=plan.nemesis.scenarios or (),
-            chosen_kinds=plan.nemesis.kinds,
+            chosen_fault_types=plan.nemesis.faults,
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
         )
 
@@ -66,13 +66,19 @@ class ServerRules:
         """Any server may be the leader, so a kind is drawn only if every host can do it."""
         system, spares = self._system, plan.hosts.spares or 0
         common = set.intersection(*map(set, capabilities.values()))
-        storm.check_kinds(plan.nemesis.kinds, common)
-        unsupported = {kind for host in capabilities for kind in system.server(host).unsupported_faults}
-        possible = [name for name, kind in KINDS.items() if kind.works_with(common) and name not in unsupported]
-        wanted = plan.nemesis.kinds or generator.usual_kinds(self._profile, bool(spares), common)
-        supporting = () if plan.nemesis.kinds or plan.attach.enabled else SUPPORTING
-        return generator.context(run, self._profile.timing, [kind for kind in possible if kind in wanted])._replace(
-            supporting=[kind for kind in possible if kind in supporting],
+        generator.check_fault_types(plan.nemesis.faults, common)
+        unsupported = {fault_type for host in capabilities for fault_type in system.server(host).unsupported_faults}
+        possible = [
+            name
+            for name, fault_type in FAULT_TYPES.items()
+            if fault_type.works_with(common) and name not in unsupported
+        ]
+        wanted = plan.nemesis.faults or generated_schedule.usual_fault_types(self._profile, bool(spares), common)
+        supporting = () if plan.nemesis.faults or plan.attach.enabled else SUPPORTING
+        return generated_schedule.context(
+            run, self._profile.timing, [fault_type for fault_type in possible if fault_type in wanted]
+        )._replace(
+            supporting=[fault_type for fault_type in possible if fault_type in supporting],
             events=tuple(events_of(plan, system)),
             changes=_possible_changes(system.server(next(iter(capabilities))), spares),
             max_down=plan.nemesis.max_down,
@@ -83,13 +89,13 @@ class ServerRules:
         yield from _short_faults(schedule, self._profile)
         yield from _unused_ports(schedule, self._profile)
         yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
-        yield from _partial_cuts(schedule)
+        yield from _partial_partitions(schedule)
 
-    def describe_untried(self, drawn: Schedule) -> str:
+    def describe_untried(self, generated: Schedule) -> str:
         """No fault is part of every storm.  But a wrong name needs a fault beside it."""
-        if {fault.kind for fault in drawn.faults} != {DNS}:
+        if {fault.type for fault in generated.faults} != {DNS}:
             return ""
-        return f"{DNS} alone shows little, since open connections go on; add kill or partition to --kinds"
+        return f"{DNS} alone shows little, since open connections go on; add kill or partition to --faults"
 
     def describe_start(self) -> str:
         return "servers are started; waiting for a first leader"
@@ -124,15 +130,15 @@ def _possible_changes(server: ServerSpec, spares: int) -> Changes:
 
 
 def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
-    needed_s = generator.recovery_phase_s(run)
-    bound_s = round(needed_s / PAST_BOUND, 1)
+    needed_s = generated_schedule.recovery_phase_s(run)
+    deadline_s = round(needed_s / PAST_DEADLINE, 1)
     lengths_s = {"full recovery": schedule.duration_s - schedule.full_recovery_at_s}
     if schedule.full_recovery_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
         lengths_s = {"majority recovery": schedule.full_recovery_at_s - schedule.majority_at_s} | lengths_s
     for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
-        if length_s < bound_s:
+        if length_s < deadline_s:
             yield (
-                f"{phase} lasts {length_s:g} s, too short to prove a violation of the bound of {bound_s:g} s; "
+                f"{phase} lasts {length_s:g} s, too short to prove a violation of the bound of {deadline_s:g} s; "
                 f"give it {needed_s:.0f} s, or leave the phases out of the schedule"
             )
 
@@ -140,7 +146,9 @@ def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
 def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
     """A cut or a pause is noticed only by its silence.  A process that ends is noticed at once."""
     detection_s = profile.timing.silence_s
-    is_silent = all(KINDS[fault.kind].effect in ("drops", "paused") and not fault.when for fault in schedule.faults)
+    is_silent = all(
+        FAULT_TYPES[fault.type].effect in ("drops", "paused") and not fault.when for fault in schedule.faults
+    )
     if is_silent and not any(fault.for_s is None or fault.until for fault in schedule.faults):
         longest_s = max(fault.for_s or 0.0 for fault in schedule.faults)
         if longest_s < detection_s:
@@ -153,9 +161,11 @@ def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
 def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
     ports = [port.number for port in profile.ports if port.peers]
     for fault in schedule.faults if ports else ():
-        if KINDS[fault.kind].shaped and (port := fault.params.get("port")) and port not in ports:
+        if FAULT_TYPES[fault.type].shaped and (port := fault.params.get("port")) and port not in ports:
             advice = (
-                "use the kind cut-clients" if port == profile.default_port else f"they use {', '.join(map(str, ports))}"
+                "use the kind isolate-clients"
+                if port == profile.default_port
+                else f"they use {', '.join(map(str, ports))}"
             )
             yield f"{fault.id} may hit nothing: the servers do not reach each other on port {port}; {advice}"
 
@@ -165,12 +175,12 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
 
     Nothing is known beforehand of a majority whose members change.  A primary needs none.
     """
-    if run.replication or any(KINDS[fault.kind].changes_members for fault in schedule.faults):
+    if run.replication or any(FAULT_TYPES[fault.type].changes_members for fault in schedule.faults):
         return
     members = tuple(host for host, entry in run.ensemble.items() if entry.role != "spare")
     view = ClusterView(members, leader=next(iter(run.voters)))
     permanent = [fault for fault in schedule.faults if fault.for_s is None]
-    stopping = [fault for fault in permanent if KINDS[fault.kind].effect in ("down", "paused")]
+    stopping = [fault for fault in permanent if FAULT_TYPES[fault.type].effect in ("down", "paused")]
     for fault in stopping if not schedule.missing_roles(len(run.ensemble), 0) else ():
         if "@" not in fault.targets:
             view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
@@ -181,12 +191,12 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
         )
 
 
-def _partial_cuts(schedule: Schedule) -> Iterator[str]:
+def _partial_partitions(schedule: Schedule) -> Iterator[str]:
     """A majority is healthy only if each other voter is offline, or cut from it in both directions."""
     for fault in schedule.faults:
-        kind = KINDS[fault.kind]
-        is_clean = kind.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_CUTS
-        if fault.for_s is None and kind.shaped and not is_clean and fault.targets != "observer":
+        fault_type = FAULT_TYPES[fault.type]
+        is_clean = fault_type.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_PARTITIONS
+        if fault.for_s is None and fault_type.shaped and not is_clean and fault.targets != "observer":
             yield (
                 f"{fault.id} is permanent and lets some packets through, so no majority may count as healthy, and the "
                 "run may end unknown; give it a length with `for`"

@@ -23,12 +23,12 @@ from onethrone.harness.runs.servers import releases
 from onethrone.harness.runs.servers.installation import Installation
 from onethrone.harness.runs.servers.intake import Intake
 from onethrone.harness.systems.interface import System
-from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
-from onethrone.nemesis.kinds.backends import SNAPSHOTS
-from onethrone.nemesis.kinds.interface import POWER_COMMAND
-from onethrone.nemesis.kinds.load import WORKLOAD
+from onethrone.nemesis.fault_types.backends import SNAPSHOTS
+from onethrone.nemesis.fault_types.interface import POWER_COMMAND
+from onethrone.nemesis.fault_types.load import WORKLOAD
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Request, When
 
-CLOCK_ACTIONS = {kind.request["do"] for kind in KINDS.values() if kind.effect == "clock"}
+CLOCK_ACTIONS = {fault_type.request["do"] for fault_type in FAULT_TYPES.values() if fault_type.effect == "clock"}
 """The requests after which a server's lines may have wrong times."""
 
 ANSWER_S = 10.0

@@ -10,8 +10,8 @@ from functools import partial
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.workloads.bursts import Burst
 from onethrone.harness.workloads.workers import Steps, Worker, Workload
-from onethrone.nemesis.faults import KINDS, Request
-from onethrone.nemesis.kinds.load import IN_FLIGHT
+from onethrone.nemesis.fault_types.load import IN_FLIGHT
+from onethrone.nemesis.faults import FAULT_TYPES, Request
 from onethrone.nemesis.timeline import ScheduleCursor
 
 AHEAD_S, PREPARE_PERIOD_S = 5.0, 0.3
@@ -36,7 +36,7 @@ class Loads:
     def _keep_ready(self, cursor: ScheduleCursor, worker: Worker) -> Steps:
         host = worker.host
         while worker.await_membership():
-            writers = [fault.params["writers"] for fault in cursor.upcoming(AHEAD_S) if KINDS[fault.kind].is_load]
+            writers = [fault.params["writers"] for fault in cursor.upcoming(AHEAD_S) if FAULT_TYPES[fault.type].is_load]
             if writers and not self._bursts[host]:
                 self._ready.setdefault(host, Burst(self._workload, host)).prepare(self._sessions(host, max(writers)))
             worker.sleep(PREPARE_PERIOD_S)

@@ -27,9 +27,9 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.systems.interface import ServerSpec
+from onethrone.nemesis.fault_types.interface import Request
+from onethrone.nemesis.fault_types.new_address import MOVE, SWAP
 from onethrone.nemesis.injector.network.addresses import address_pattern
-from onethrone.nemesis.kinds.interface import Request
-from onethrone.nemesis.kinds.new_address import MOVE, SWAP
 
 
 class Moves:

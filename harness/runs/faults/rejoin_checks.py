@@ -39,9 +39,9 @@ class RejoinChecks:
         fail: Callable[[str, str], None],
         restart_s: float = 0.0,
     ) -> None:
-        bounds_s = [claim.bound_s for claim in profile.claims if claim.promise == "convergence"]
-        self._boot_s = max(profile.timing.boot_bound_s, restart_s)
-        self._patience_s = self._boot_s + max(bounds_s, default=0.0)
+        deadlines_s = [spec.deadline_s for spec in profile.guarantees if spec.guarantee == "convergence"]
+        self._boot_s = max(profile.timing.boot_deadline_s, restart_s)
+        self._patience_s = self._boot_s + max(deadlines_s, default=0.0)
         self._monitor = monitor
         self._send_all = send_all
         self._fail = fail

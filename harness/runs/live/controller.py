@@ -28,8 +28,8 @@ from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import run
+from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.endpoints import Endpoints
-from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, encode_error
 from onethrone.harness.runs.live.session import Session
 from onethrone.harness.runs.options import plan_of, results_of
@@ -98,8 +98,8 @@ class Controller:
             resources.enter_context(reserved(host_spec(plan.hosts), self._progress.log, self._parent))
             keep = bool(options.get("keep"))
             outcome = run.execute(plan, results_of(options).absolute(), self._progress, keep=keep, live=self._serve)
-        if plan.promises and (self._interruption == ORPHANED or os.getppid() != self._parent):
-            write_verdict(outcome.folder, self._progress, outcome.failure, plan.promises)
+        if plan.guarantees and (self._interruption == ORPHANED or os.getppid() != self._parent):
+            write_verdict(outcome.folder, self._progress, outcome.failure, plan.guarantees)
         return outcome
 
     def _serve(self, phases: run.Phases, nemesis: LiveNemesis, workload: Workload | None) -> None:
@@ -158,7 +158,7 @@ class Controller:
         with self._lock:
             if (session := self._session) is None or session.closing.is_set():
                 return
-            if request["do"] in ("fault", "storm"):
+            if request["do"] in ("fault", "random_faults"):
                 session.expect(request["arguments"]["number"])
             thread = threading.Thread(target=self._answer, args=(session, request), daemon=True)
             self._requests.add(thread)
@@ -179,8 +179,8 @@ class Controller:
 
 def _with_custom_code(plan: Plan, references: Message) -> Plan:
     """The test's process runs this code, so we only record where it is."""
-    if "promises" in references:
-        plan = plan.replace(promises=tuple(references["promises"]) or None)
+    if "guarantees" in references:
+        plan = plan.replace(guarantees=tuple(references["guarantees"]) or None)
     if "workload" in references:
         plan = plan.replace(workload=msgspec.structs.replace(plan.workload, client=references["workload"]))
     return plan

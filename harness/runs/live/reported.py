@@ -24,7 +24,7 @@ class ReportedViolations:
         counts: Counter[object] = Counter()
         new = []
         for violation in violations:
-            if violation.promise == "durability":
+            if violation.guarantee == "durability":
                 key = violation.code, *violation.servers, *map(violation.numbers.get, ("first", "lost", "values"))
                 is_new = key not in self._counts and key not in counts
             else:

@@ -21,8 +21,8 @@ from onethrone.harness.plan.checks import has_changing_members
 from onethrone.harness.plan.schema import hosts_of_services
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run
+from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.endpoints import Endpoints
-from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.status import ClusterStatus
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.workloads.workers import Workload
@@ -44,7 +44,7 @@ class Session:
         self._status = ClusterStatus(phases.monitor, phases.names, phases.run_op.candidates)
         self._begun: dict[int, Future[str | None]] = {}
         """By the number that the test gave a fault or a storm: the fault's id, once the request is answered."""
-        self._storm: int | None = None
+        self._random_faults_number: int | None = None
         self._checking = threading.Lock()
         self._checkpoints = 0
         self.closing = threading.Event()
@@ -58,14 +58,14 @@ class Session:
             "members_can_change": has_changing_members(phases.plan, phases.system),
             "folder": str(phases.folder.path.absolute()),
             "seed": phases.plan.seed,
-            "promises": phases.plan.promises or (),
+            "guarantees": phases.plan.guarantees or (),
             "workload": msgspec.to_builtins(phases.plan.workload),
             "timeout_s": self._default_timeout_s(),
         }
 
     def describe(self) -> str:
         """What the cluster is doing, for the end of an error."""
-        faults = [f"{fault.id} {fault.kind} of {join_names([*fault.hosts])}" for fault in self._nemesis.in_force()]
+        faults = [f"{fault.id} {fault.type} of {join_names([*fault.hosts])}" for fault in self._nemesis.in_force()]
         lines = [
             f"Cluster: {self._status.describe()}.",
             f"Faults in force: {'; '.join(faults) or 'none'}.",
@@ -114,22 +114,22 @@ class Session:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def expect(self, number: int) -> None:
-        """Call this before `fault` and `storm` get their thread, so that an `undo` cannot overtake them."""
+        """Call this before `fault` and `random_faults` get their thread, so that an `undo` cannot overtake them."""
         self._begun[number] = Future()
 
-    def fault(self, number: int, kind: str, targets: list[str], **arguments: Any) -> dict[str, Any]:
+    def fault(self, number: int, fault_type: str, targets: list[str], **arguments: Any) -> dict[str, Any]:
         begun, fault = self._begun[number], None
         try:
-            fault = self._nemesis.start(kind, targets, **arguments)
+            fault = self._nemesis.start(fault_type, targets, **arguments)
         finally:
             begun.set_result(fault and fault.id)
         return {"id": fault.id, "hosts": fault.hosts}
 
-    def storm(self, number: int, kinds: list[str]) -> dict[str, Any]:
+    def random_faults(self, number: int, fault_types: list[str]) -> dict[str, Any]:
         begun = self._begun[number]
         try:
-            self._nemesis.start_storm(kinds)
-            self._storm = number
+            self._nemesis.start_random_faults(fault_types)
+            self._random_faults_number = number
         finally:
             begun.set_result(None)
         return {}
@@ -140,8 +140,8 @@ class Session:
             return
         if fault_id := begun.result():
             self._nemesis.stop(fault_id, at_once=at_once)
-        elif number == self._storm:
-            self._nemesis.stop_storm()
+        elif number == self._random_faults_number:
+            self._nemesis.stop_random_faults()
         self._begun.pop(number, None)
 
     def heal(self) -> None:
@@ -196,7 +196,7 @@ class Session:
         phases.recorder.save_copy(folder.history, end | phases.deployment.order.end_fields())
         run.save_plan(phases.plan, folder)
         self._nemesis.recorded().save(folder.schedule)
-        if not phases.plan.promises:
+        if not phases.plan.guarantees:
             write_verdict(folder, Progress(quiet=True))
 
     @functools.cached_property

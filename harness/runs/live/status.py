@@ -89,7 +89,8 @@ class ClusterStatus:
         if self._monitor.processes.is_paused(host):
             return "paused", None
         if host in self._candidates:
-            return ("acting" if host in self._monitor.acting() else "waiting"), None
+            # Users' tests compare this role with a string, so a new name would break them without a warning.
+            return ("acting" if host in self._monitor.working() else "waiting"), None
         return self._as_reported(host, group)
 
     def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:

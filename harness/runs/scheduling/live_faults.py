@@ -2,7 +2,7 @@
 
 A scheduled run knows its faults before it starts a server.  A live cluster does not.  Most kinds need no preparation,
 and are always there.  Those that change how a server starts (a library for its clock, a disk of its own) have to be
-announced in the plan's `kinds`.
+announced in the plan's `faults`.
 """
 
 from __future__ import annotations
@@ -18,13 +18,22 @@ from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, r
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
-from onethrone.nemesis import SEED_MAX, scenarios, storm, target_lists
-from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
+from onethrone.nemesis import SEED_MAX, generator, scenarios, target_lists
+from onethrone.nemesis.fault_types.backends import CLIENTS
+from onethrone.nemesis.fault_types.interface import ENDLESS_S
+from onethrone.nemesis.fault_types.members import MembershipFaultType
+from onethrone.nemesis.fault_types.new_address import LATE_S
+from onethrone.nemesis.faults import (
+    BACKENDS,
+    CONVERGED,
+    FAULT_TYPES,
+    Fault,
+    FaultError,
+    check,
+    conflicts,
+    fault_type_hint,
+)
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import CLIENTS
-from onethrone.nemesis.kinds.interface import ENDLESS_S
-from onethrone.nemesis.kinds.members import MemberKind
-from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
@@ -35,9 +44,9 @@ TURN = 4
 """The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
 
 
-def _announced(kinds: Collection[str], capabilities: Mapping[str, str]) -> dict[str, str]:
+def _announced(fault_types: Collection[str], capabilities: Mapping[str, str]) -> dict[str, str]:
     """A host's capabilities, less those that need a preparation, and that it uses for none of these kinds."""
-    used = {KINDS[kind].backend_on(capabilities) for kind in kinds if kind in KINDS}
+    used = {FAULT_TYPES[fault_type].backend_on(capabilities) for fault_type in fault_types if fault_type in FAULT_TYPES}
     unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in used}
     return {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in capabilities.items()}
 
@@ -45,7 +54,7 @@ def _announced(kinds: Collection[str], capabilities: Mapping[str, str]) -> dict[
 _LIVE_SCENARIOS = tuple(
     name
     for name, each in scenarios.SCENARIOS.items()
-    if each.introduces or each in (scenarios.random_faults, scenarios.failover, *storm.PRIMARY_BASIC)
+    if each.introduces or each in (scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC)
 )
 """A test may end its storm at any instant, and has clients of its own.  So it gets no long or triggered sequences."""
 
@@ -69,87 +78,94 @@ class LiveFaults:
         self._hosts = host_names(plan)
         self._roles = roles_of(plan, system)
         self._whole = WithServices(system, self._roles.services)
-        self.capabilities = {host: _announced(plan.nemesis.kinds, own) for host, own in capabilities.items()}
+        self.capabilities = {host: _announced(plan.nemesis.faults, own) for host, own in capabilities.items()}
         if plan.workload.custom_client:
             for own in self.capabilities.values():
                 own[CLIENTS.name] = "a custom workload runs in the test's process, out of the controller's reach"
         lease_s = profile.lease_time_s
         servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s or profile.replication else SERVERS_MIN)
-        empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
+        empty = replace(
+            Schedule.fault_phase_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s
+        )
         self.schedule = Recording(empty).schedule(0.0)
-        self.check_kinds(plan.nemesis.kinds)
+        self.check_fault_types(plan.nemesis.faults)
 
     def request(
-        self, kind: str, targets: Sequence[str], shape: str, params: Mapping[str, Any], for_s: float | None
+        self, fault_type: str, targets: Sequence[str], shape: str, params: Mapping[str, Any], for_s: float | None
     ) -> Fault:
         """A valid fault, with the usual values for what was left out.  Raises UsageError.
 
         Its `for_s` is None if it lasts until it is stopped.
         """
-        self._check_names([kind])
-        text = ", ".join(map(self._target, targets)) or KINDS[kind].usual_targets
-        if KINDS[kind].shaped and text and not shape:
+        self._check_names([fault_type])
+        text = ", ".join(map(self._target, targets)) or FAULT_TYPES[fault_type].usual_targets
+        if FAULT_TYPES[fault_type].shaped and text and not shape:
             shape = "isolate" if len(targets) == 1 and target_lists.one_each(target_lists.parse(text)) else "split"
             shape = "isolate" if text == "all" or set(targets) >= set(self._hosts) else shape
         if params.get("copy_at_s"):
             raise UsageError(
                 "a live cluster has one copy of its data, from when it started",
-                where=f"{kind}: copy_at_s",
+                where=f"{fault_type}: copy_at_s",
                 remedy="Leave it out, or write a schedule.",
             )
         if for_s is None and params.get(LATE_S):  # the server starts at once, and has to in a repeat, too
             params = {**params, LATE_S: ENDLESS_S}
-        fault = Fault("f0", kind, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params))
+        fault = Fault(
+            "f0", fault_type, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params)
+        )
         try:
             check(fault)
         except FaultError as error:
-            raise UsageError(str(error), where=f"{kind}: {error.field.removeprefix('params.')}") from None
+            raise UsageError(str(error), where=f"{fault_type}: {error.field.removeprefix('params.')}") from None
         if why := run_schedule.why_no_change(self.plan, self._system, fault):
-            raise UsageError(why, where=kind)
+            raise UsageError(why, where=fault_type)
         for mistake in run_schedule.missing_roles(self.plan, self._system, replace(self.schedule, faults=(fault,))):
-            raise UsageError(mistake.message, where=kind)
-        if len(KINDS[kind].parts(fault, self.schedule.servers)) == 1:
+            raise UsageError(mistake.message, where=fault_type)
+        if len(FAULT_TYPES[fault_type].parts(fault, self.schedule.servers)) == 1:
             return replace(fault, for_s=for_s)
         if text not in WORDS:
+            example = FAULT_TYPES[fault_type].usual_targets
             raise UsageError(
-                f"a {kind} is several faults in a row, and each chooses its own servers",
-                remedy=f"Leave the targets out, or give one symbolic target, such as {KINDS[kind].usual_targets!r}.",
+                f"a {fault_type} is several faults in a row, and each chooses its own servers",
+                remedy=f"Leave the targets out, or give one symbolic target, such as {example!r}.",
             )
         return fault
 
-    def check_hosts(self, kind: str, hosts: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
+    def check_hosts(self, fault_type: str, hosts: Collection[str], earlier_fault_types: Collection[str] = ()) -> None:
         """Raises UsageError unless these hosts can do a fault of this kind, after faults of those kinds."""
         by_reason: dict[str, list[str]] = {}
         for host in hosts:
-            if reason := self._refusal(kind, host):
+            if reason := self._refusal(fault_type, host):
                 by_reason.setdefault(UNANNOUNCED if UNANNOUNCED in reason else reason, []).append(host)
         if by_reason:
-            announce = f"Announce it when you create the cluster: kinds={[*self.plan.nemesis.kinds, kind]}."
+            announce = f"Announce it when you create the cluster: faults={[*self.plan.nemesis.faults, fault_type]}."
             raise UsageError(
-                "\n".join(f"{join_names(names)} cannot do {kind}: {why}" for why, names in by_reason.items()),
+                "\n".join(f"{join_names(names)} cannot do {fault_type}: {why}" for why, names in by_reason.items()),
                 remedy=announce if list(by_reason) == [UNANNOUNCED] else "",
             )
-        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}):
+        if together := conflicts({fault_type, *earlier_fault_types, *self.plan.nemesis.faults}):
             raise UsageError("\n".join(together))
 
     def check_members(self, fault: Fault, view: ClusterView) -> None:
         """Raises UsageError if the fault is impossible with the members of this instant."""
-        if not isinstance(kind := KINDS[fault.kind], MemberKind):
-            names = target_lists.names(fault.targets) if kind.effect in ("down", "paused") else ()
+        if not isinstance(fault_type := FAULT_TYPES[fault.type], MembershipFaultType):
+            names = target_lists.names(fault.targets) if fault_type.effect in ("down", "paused") else ()
             if any(name == SPARE or target_lists.host_of(name) in view.spares for name in names):
-                raise UsageError("a spare host has no server yet", where=fault.kind, remedy="Add it first.")
+                raise UsageError("a spare host has no server yet", where=fault.type, remedy="Add it first.")
             return
         if (rules := self._system.server(self._hosts[0]).membership) and not rules.enabled:
             remedy = "Give spares= when you create the cluster; spares=0 is enough to remove servers."
-            raise UsageError(f"{self.profile.name} was started with fixed members", where=fault.kind, remedy=remedy)
-        if kind.takes_spare(fault) and not view.spares:
+            raise UsageError(f"{self.profile.name} was started with fixed members", where=fault.type, remedy=remedy)
+        if fault_type.takes_spare(fault) and not view.spares:
             remedy = f"Ask for more when you create the cluster: spares={len(self._ensemble.spares) + 1}."
-            raise UsageError(f"{fault.kind} needs a spare host, and none is left", remedy=remedy)
+            raise UsageError(f"{fault.type} needs a spare host, and none is left", remedy=remedy)
         host = target_lists.host_of(fault.targets)
-        if host in view.hosts and (host in view.servers) != kind.removes:
-            raise UsageError(f"{host} is {'not a member' if kind.removes else 'a member already'}", where=fault.kind)
+        if host in view.hosts and (host in view.servers) != fault_type.removes:
+            raise UsageError(
+                f"{host} is {'not a member' if fault_type.removes else 'a member already'}", where=fault.type
+            )
 
-    def storm(self, kinds: Collection[str], number: int, damaged: str = "") -> Schedule:
+    def random_schedule(self, fault_types: Collection[str], number: int, damaged: str = "") -> Schedule:
         """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError.
 
         `damaged` is the id of a fault by which an earlier storm has changed a server's data.
@@ -157,25 +173,25 @@ class LiveFaults:
         plan = self.plan.replace(
             seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
             nemesis=replace(
-                self.plan.nemesis, kinds=tuple(kinds) or self.plan.nemesis.kinds, scenarios=_LIVE_SCENARIOS
+                self.plan.nemesis, faults=tuple(fault_types) or self.plan.nemesis.faults, scenarios=_LIVE_SCENARIOS
             ),
             time=replace(self.plan.time, limit_s=0.0),
         )
-        drawn = run_schedule.choose(plan, self._system, self._ensemble, self.capabilities, None).schedule
-        faults = [fault for fault in drawn.faults if fault.for_s is not None and fault.when is None]
+        generated = run_schedule.choose(plan, self._system, self._ensemble, self.capabilities, None).schedule
+        faults = [fault for fault in generated.faults if fault.for_s is not None and fault.when is None]
         if not faults:
             raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
         self.prepare(faults)
         moved = (replace(fault, at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults)
-        return self.alone(storm.numbered(moved, f"s{number}f", damaged))
+        return self.alone(generator.numbered(moved, f"s{number}f", damaged))
 
     def alone(self, faults: tuple[Fault, ...]) -> Schedule:
         """A schedule that ends with the last of these faults."""
         end_s = max(part.at_s + (part.for_s or 0.0) for fault in faults for part in self.parts(fault))
-        return Schedule.storm_only(faults, servers=self.schedule.servers, end_s=end_s, seed=self.plan.seed)
+        return Schedule.fault_phase_only(faults, servers=self.schedule.servers, end_s=end_s, seed=self.plan.seed)
 
     def parts(self, fault: Fault) -> Sequence[Fault]:
-        return KINDS[fault.kind].parts(fault, self.schedule.servers)
+        return FAULT_TYPES[fault.type].parts(fault, self.schedule.servers)
 
     def _several_parts_s(self) -> float:
         turn_s = max(
@@ -198,19 +214,19 @@ class LiveFaults:
             )
         return target_lists.name_of(target)
 
-    def _refusal(self, kind: str, host: str) -> str:
-        lacking = KINDS[kind].why_not(self.capabilities[host])
-        return self._whole.server(host).unsupported_faults.get(kind) or lacking
+    def _refusal(self, fault_type: str, host: str) -> str:
+        lacking = FAULT_TYPES[fault_type].why_not(self.capabilities[host])
+        return self._whole.server(host).unsupported_faults.get(fault_type) or lacking
 
-    def check_kinds(self, kinds: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
+    def check_fault_types(self, fault_types: Collection[str], earlier_fault_types: Collection[str] = ()) -> None:
         """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""
-        self._check_names(kinds)
-        for kind in kinds:
-            if all(self._refusal(kind, host) for host in self._hosts):
-                self.check_hosts(kind, self._hosts)
-            self.check_hosts(kind, (), [*kinds, *earlier_kinds])
+        self._check_names(fault_types)
+        for fault_type in fault_types:
+            if all(self._refusal(fault_type, host) for host in self._hosts):
+                self.check_hosts(fault_type, self._hosts)
+            self.check_hosts(fault_type, (), [*fault_types, *earlier_fault_types])
 
-    def _check_names(self, kinds: Collection[str]) -> None:
-        for kind in kinds:
-            if kind not in KINDS:
-                raise UsageError(f"there is no kind {kind!r} of fault{kind_hint(kind)}")
+    def _check_names(self, fault_types: Collection[str]) -> None:
+        for fault_type in fault_types:
+            if fault_type not in FAULT_TYPES:
+                raise UsageError(f"there is no kind {fault_type!r} of fault{fault_type_hint(fault_type)}")

@@ -45,19 +45,19 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
-from onethrone.nemesis.kinds.backends import RELEASES
+from onethrone.nemesis.fault_types.backends import RELEASES
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
 from onethrone.nemesis.scheduler import CHANGE, Commands, RecordOp
-from onethrone.nemesis.targets import ACTING, STORE_LEADER, hosts_of
+from onethrone.nemesis.targets import STORE_LEADER, WORKING, hosts_of
 from onethrone.nemesis.timeline import PHASE, START, STOP, ScheduleCursor, TimelineEntry
 
 ANSWER_MAX_S = 600.0
 """Maximum wait for a step.  Each request to a host has a far shorter deadline of its own."""
 CATCH_UP_S = 1.0
 """Seconds between two times that the watch takes in the new ops, while nobody waits for it."""
-ABOUT_A_LEADER = ("leader", "majority-with-leader", "majority-without-leader", ACTING, STORE_LEADER)
+ABOUT_A_LEADER = ("leader", "majority-with-leader", "majority-without-leader", WORKING, STORE_LEADER)
 """A request with one of these targets waits until there is a leader."""
 
 
@@ -65,7 +65,7 @@ class StartedFault(NamedTuple):
     """A fault that is in force.  `hosts` are its targets, or, if it has none, the hosts whose links it hits."""
 
     id: str
-    kind: str
+    type: str
     hosts: tuple[str, ...]
 
 
@@ -118,7 +118,7 @@ class LiveNemesis(NemesisDriver):
             progress,
             limits=run_schedule.limits_of(plan),
             detect_s=live_faults.profile.timing.detect_s,
-            rejoin_s=max(plan.time.request_s, live_faults.profile.timing.boot_bound_s),
+            rejoin_s=max(plan.time.request_s, live_faults.profile.timing.boot_deadline_s),
             watch=watch,
             election=live_faults.profile.election,
         )
@@ -134,7 +134,7 @@ class LiveNemesis(NemesisDriver):
         self._by_part: dict[str, _Tracked] = {}
         self._walkers: dict[str, _Walker] = {}
         """By the id of a fault that has a length of its own; "" is the storm's."""
-        self._requests = self._storms = 0
+        self._requests = self._random_schedules = 0
         self._phase = ""
         self._has_waited = False
         self._interruption = threading.Event()
@@ -161,7 +161,7 @@ class LiveNemesis(NemesisDriver):
 
     def start(
         self,
-        kind: str,
+        fault_type: str,
         targets: Sequence[str] = (),
         shape: str = "",
         params: Mapping[str, Any] | None = None,
@@ -170,7 +170,7 @@ class LiveNemesis(NemesisDriver):
         """Start a fault, and return when it is verified; one of several parts, when the first part is.
 
         Args:
-            kind: A key of `nemesis.faults.KINDS`.
+            fault_type: A key of `nemesis.faults.FAULT_TYPES`.
             targets: Host names, and words of `nemesis.targets.TARGETS`.  A word about the leader waits for one.
             shape: For a fault of links.  Default: the targets on one side, and all other servers on the other.
             params: The kind's parameters.
@@ -180,29 +180,31 @@ class LiveNemesis(NemesisDriver):
             UsageError: The request is wrong, the hosts cannot do it, or it would exceed the plan's limits.
             HarnessError: No leader came, or the hosts did not verify the fault.  It has been undone.
         """
-        request = self._live_faults.request(kind, targets, shape, params or {}, for_s)
-        if RELEASES in KINDS[kind].backends:
-            self._live_faults.check_kinds([kind])
+        request = self._live_faults.request(fault_type, targets, shape, params or {}, for_s)
+        if RELEASES in FAULT_TYPES[fault_type].backends:
+            self._live_faults.check_fault_types([fault_type])
             self._live_faults.prepare([request])
         self._own.cancel = self._interruption
-        with self._changing if KINDS[kind].changes_members else nullcontext():
+        with self._changing if FAULT_TYPES[fault_type].changes_members else nullcontext():
             return self._start_verified(request, for_s)
 
     def _start_verified(self, request: Fault, for_s: float | None) -> StartedFault:
-        kind = request.kind
+        fault_type = request.type
         self._await_targets(request)
         self._await_servers()
         if self._own.cancel.is_set():
-            raise HarnessError(f"the {kind} was interrupted before it began")
+            raise HarnessError(f"the {fault_type} was interrupted before it began")
         tracked = self._start_parts(request) if len(self._live_faults.parts(request)) > 1 else self._start(request)
         self._await(lambda: tracked.verified or (bool(tracked.error) and not self._is_active(tracked)))
         if not tracked.verified:
             self._cancel([tracked.fault.id])
             self._end([tracked])
-            raise HarnessError(f"{tracked.fault.id} {kind} is not in effect: {tracked.error or self._breakdown()}")
+            raise HarnessError(
+                f"{tracked.fault.id} {fault_type} is not in effect: {tracked.error or self._breakdown()}"
+            )
         if for_s is not None and len(tracked.parts) == 1:
             self._spawn(tracked.fault.id, [tracked], partial(self._ends_within, for_s))
-        return StartedFault(tracked.fault.id, kind, tracked.hosts)
+        return StartedFault(tracked.fault.id, fault_type, tracked.hosts)
 
     def stop(self, fault_id: str, *, at_once: bool = False) -> None:
         """Undo a fault, and return when that is verified.  One with a length of its own runs to its end first,
@@ -222,7 +224,7 @@ class LiveNemesis(NemesisDriver):
         self._end([tracked])
         self._check_undone([tracked])
         if tracked.verified and tracked.error:
-            raise HarnessError(f"a part of {fault_id} {tracked.fault.kind} was not in effect: {tracked.error}")
+            raise HarnessError(f"a part of {fault_id} {tracked.fault.type} was not in effect: {tracked.error}")
 
     def heal(self) -> None:
         """End the storm and every fault now.  Raises HarnessError if a host did not undo one."""
@@ -232,22 +234,22 @@ class LiveNemesis(NemesisDriver):
         self._end(faults)
         self._check_undone(faults)
 
-    def start_storm(self, kinds: Collection[str] = ()) -> None:
-        """Inject faults that are drawn from the seed, in the background, until `stop_storm`.
+    def start_random_faults(self, fault_types: Collection[str] = ()) -> None:
+        """Inject faults that are drawn from the seed, in the background, until `stop_random_faults`.
 
         Args:
-            kinds: The kinds to draw from.  Default: those of the plan, or else the usual ones.
+            fault_types: The kinds to draw from.  Default: those of the plan, or else the usual ones.
 
         Raises:
             UsageError: There is a storm already, or the hosts cannot do these kinds.
         """
         if "" in self._walkers:
             raise UsageError("a storm is running already", remedy="End it before you start another.")
-        self._live_faults.check_kinds(kinds, self._kinds())
+        self._live_faults.check_fault_types(fault_types, self._fault_types())
         faults: list[_Tracked] = []
-        self._spawn("", faults, partial(self._walk_storms, self._draw(kinds), kinds, faults))
+        self._spawn("", faults, partial(self._run_random_faults, self._generate(fault_types), fault_types, faults))
 
-    def stop_storm(self) -> None:
+    def stop_random_faults(self) -> None:
         """End the storm, if there is one, and undo its faults.  Raises HarnessError if a host did not undo one."""
         self._cancel([""])
         with self._lock:
@@ -298,7 +300,7 @@ class LiveNemesis(NemesisDriver):
         """The faults that may be in force, in the order of their starts."""
         with self._lock:
             faults = [tracked for tracked in self._tracked() if self._is_active(tracked)]
-            return [StartedFault(tracked.fault.id, tracked.fault.kind, tracked.hosts) for tracked in faults]
+            return [StartedFault(tracked.fault.id, tracked.fault.type, tracked.hosts) for tracked in faults]
 
     def recorded(self) -> Schedule:
         """The schedule that repeats what has happened so far."""
@@ -309,7 +311,7 @@ class LiveNemesis(NemesisDriver):
 
     def _await_targets(self, request: Fault) -> None:
         words = [word for word in target_lists.names(request.targets) if word in ABOUT_A_LEADER]
-        of_store = bool(self._candidates) and not {"leader", ACTING}.intersection(words)
+        of_store = bool(self._candidates) and not {"leader", WORKING}.intersection(words)
         for _ in range(round(self._rejoin_s / POLL_S) if words else 0):
             if self._monitor.view().leader if of_store else self._has_leader(self._monitor):
                 self.waited()
@@ -317,7 +319,7 @@ class LiveNemesis(NemesisDriver):
             if self._ends_within(POLL_S):
                 return
         if words:
-            raise HarnessError(f"the {request.kind} of {words[0]} did not begin: no leader for {self._rejoin_s:g} s")
+            raise HarnessError(f"the {request.type} of {words[0]} did not begin: no leader for {self._rejoin_s:g} s")
 
     def _start(self, request: Fault) -> _Tracked:
         tracked: list[_Tracked] = []
@@ -328,12 +330,12 @@ class LiveNemesis(NemesisDriver):
             protected = frozenset(self._live_faults.plan.nemesis.never)
             self._live_faults.check_members(fault, view)
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
-            self._live_faults.check_hosts(fault.kind, resolved.acting, self._kinds())
+            self._live_faults.check_hosts(fault.type, resolved.acting, self._fault_types())
             if not resolved.hosts:
-                raise UsageError(f"the {fault.kind} would hit nobody: {resolved.reason}")
+                raise UsageError(f"the {fault.type} would hit nobody: {resolved.reason}")
             if refusal := self._scheduler.refusal(resolved, view):
                 error = HarnessError if self._scheduler.undo_failures else UsageError
-                raise error(f"the {fault.kind} may not begin: {refusal}")
+                raise error(f"the {fault.type} may not begin: {refusal}")
             self._requests += 1
             tracked.append(self._register(resolved.fault, requested=True))
             return self._enter_phase("storm") + self._scheduler.on_request(resolved, view)
@@ -342,9 +344,11 @@ class LiveNemesis(NemesisDriver):
         return tracked[0]
 
     def _start_parts(self, request: Fault) -> _Tracked:
-        self._live_faults.check_hosts(request.kind, hosts_of(request.targets, self._monitor.view()), self._kinds())
+        self._live_faults.check_hosts(
+            request.type, hosts_of(request.targets, self._monitor.view()), self._fault_types()
+        )
         if refused := run_schedule.over_limits(self._live_faults.plan, self._live_faults.alone((request,))):
-            raise UsageError(f"the {request.kind} may not begin: {refused[request.id]}")
+            raise UsageError(f"the {request.type} may not begin: {refused[request.id]}")
         with self._lock:
             self._requests += 1
             tracked = self._register(replace(request, id=f"f{self._requests}"), requested=True)
@@ -360,8 +364,8 @@ class LiveNemesis(NemesisDriver):
     def _tracked(self) -> list[_Tracked]:
         return [tracked for part, tracked in self._by_part.items() if part == tracked.fault.id]
 
-    def _kinds(self) -> set[str]:
-        return {tracked.fault.kind for tracked in list(self._by_part.values()) if tracked.begun}
+    def _fault_types(self) -> set[str]:
+        return {tracked.fault.type for tracked in list(self._by_part.values()) if tracked.begun}
 
     def _is_active(self, tracked: _Tracked) -> bool:
         return any(self._scheduler.is_active(part.id) for part in tracked.parts)
@@ -382,7 +386,7 @@ class LiveNemesis(NemesisDriver):
         with self._lock:
             problems = [failure.message for failure in self._scheduler.undo_failures if failure.fault.id in parts]
             pending = [tracked.fault for tracked in faults if self._is_active(tracked)]
-        problems = problems or [f"{fault.id} {fault.kind} is not surely over: {self._breakdown()}" for fault in pending]
+        problems = problems or [f"{fault.id} {fault.type} is not surely over: {self._breakdown()}" for fault in pending]
         if problems:
             raise HarnessError("\n".join(problems))
 
@@ -417,7 +421,7 @@ class LiveNemesis(NemesisDriver):
                     self._end(faults)
 
         cancel = threading.Event()
-        thread = threading.Thread(target=main, name=f"nemesis-{name or 'storm'}", daemon=True)
+        thread = threading.Thread(target=main, name=f"nemesis-{name or 'random-faults'}", daemon=True)
         with self._lock:
             self._walkers[name] = _Walker(thread, cancel)
             thread.start()
@@ -431,14 +435,16 @@ class LiveNemesis(NemesisDriver):
             with self._lock:
                 self._walkers.pop(name, None)
 
-    def _draw(self, kinds: Collection[str]) -> Schedule:
-        drawn = [tracked.fault for tracked in list(self._by_part.values()) if tracked.begun and not tracked.requested]
-        damaged = next((fault.id for fault in drawn if KINDS[fault.kind].alone), "")
-        schedule = self._live_faults.storm(kinds, self._storms + 1, damaged)
-        self._storms += 1
+    def _generate(self, fault_types: Collection[str]) -> Schedule:
+        generated = [
+            tracked.fault for tracked in list(self._by_part.values()) if tracked.begun and not tracked.requested
+        ]
+        damaged = next((fault.id for fault in generated if FAULT_TYPES[fault.type].alone), "")
+        schedule = self._live_faults.random_schedule(fault_types, self._random_schedules + 1, damaged)
+        self._random_schedules += 1
         return schedule
 
-    def _walk_storms(self, schedule: Schedule, kinds: Collection[str], faults: list[_Tracked]) -> None:
+    def _run_random_faults(self, schedule: Schedule, fault_types: Collection[str], faults: list[_Tracked]) -> None:
         """Walk through this storm, and through further ones."""
         while True:
             with self._lock:
@@ -446,7 +452,7 @@ class LiveNemesis(NemesisDriver):
             self._walk(self._pool, ScheduleCursor(schedule))
             if self._ends_within(0.0):
                 return
-            schedule = self._draw(kinds)
+            schedule = self._generate(fault_types)
 
     def _keep_up(self) -> None:
         with self._catching("the watch"):

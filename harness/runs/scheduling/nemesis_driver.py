@@ -30,8 +30,8 @@ import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
-from onethrone.checker.promises.convergence import RECOVERY_PHASES
-from onethrone.checker.watch import BOUND
+from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
+from onethrone.checker.watch import DEADLINE_PASSED
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
@@ -40,8 +40,17 @@ from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.nemesis.faults import KINDS, Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
+from onethrone.nemesis.faults import (
+    FAULT_TYPES,
+    Fault,
+    Request,
+    ResolvedFault,
+    When,
+    describe_changes,
+    describe_measurements,
+)
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.generator import ISOLATE
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import Schedule
@@ -60,7 +69,6 @@ from onethrone.nemesis.scheduler import (
     StopAfter,
     UndoFailure,
 )
-from onethrone.nemesis.storm import ISOLATE
 from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import START, STOP, WAIT, ScheduleCursor, TimelineEntry
 
@@ -258,8 +266,8 @@ class NemesisDriver:
         with self._lock:
             self._scheduler.on_waited(entry, outcome)
         waited_s = max(0.0, time.monotonic() - due)
-        if outcome == BOUND and not entry.holds:
-            self._progress.log(f"{self._watch.describe_bound()}; going on")
+        if outcome == DEADLINE_PASSED and not entry.holds:
+            self._progress.log(f"{self._watch.describe_deadline()}; going on")
         elif entry.begins_round and waited_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
             advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
@@ -306,7 +314,7 @@ class NemesisDriver:
         That cut is the run's test of `stepping-down`, and the last burst may have left an election unfinished.
         """
         fault, schedule = entry.fault, self._schedule
-        if fault is None or (fault.kind, fault.targets, fault.for_s) != (ISOLATE.kind, "leader", None):
+        if fault is None or (fault.type, fault.targets, fault.for_s) != (ISOLATE.type, "leader", None):
             return 0.0
         if fault.after:  # it has waited already
             return 0.0
@@ -317,11 +325,11 @@ class NemesisDriver:
         return time.monotonic() - started
 
     def _has_leader(self, monitor: ClusterMonitor) -> bool:
-        return bool(monitor.acting()) if self._candidates else monitor.view().leader is not None
+        return bool(monitor.working()) if self._candidates else monitor.view().leader is not None
 
     def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
         with (
-            contextlib.nullcontext() if entry.fault is None else self._catching(f"{entry.fault.id} {entry.fault.kind}")
+            contextlib.nullcontext() if entry.fault is None else self._catching(f"{entry.fault.id} {entry.fault.type}")
         ):
             self._submit(pool, self._decide(lambda: self._scheduler.on_due(entry, self._view())))
 
@@ -376,7 +384,7 @@ class NemesisDriver:
         """In a thread: the step, and the ones that follow from the answers to it."""
         fault = step.fault if isinstance(step, Arm | AwaitTurn) else step.resolved.fault
         steps, began = [step], time.monotonic()
-        with self._catching(f"{fault.id} {fault.kind}"):
+        with self._catching(f"{fault.id} {fault.type}"):
             while steps:
                 step = steps.pop(0)
                 if isinstance(step, Dispatch):
@@ -400,7 +408,7 @@ class NemesisDriver:
 
     def _await_turn(self, turn: AwaitTurn) -> Callable[[], Commands]:
         """Waits for the procedures before this one, and returns how to ask the scheduler to begin it."""
-        self._progress.log(f"{turn.fault.id} {turn.fault.kind} waits for the change of members before it")
+        self._progress.log(f"{turn.fault.id} {turn.fault.type} waits for the change of members before it")
         while self._scheduler.is_waiting(turn.fault.id) and not self._finished.wait(POLL_S):
             pass
         return lambda: [] if self._finished.is_set() else self._scheduler.on_turn(turn, self._view())
@@ -455,7 +463,7 @@ class NemesisDriver:
             return send_requests()
         except Exception as error:  # the hosts may have done it: the scheduler undoes what nobody knows of
             LOG.exception("%s", fault.id)
-            self._add_error(f"{fault.id} {fault.kind}", error)
+            self._add_error(f"{fault.id} {fault.type}", error)
             return {host: Answer(ok=False, error="the harness failed to send", unknown=True) for host in requests}
 
     @contextlib.contextmanager
@@ -472,13 +480,13 @@ class NemesisDriver:
 
 
 def _starts_load(entry: TimelineEntry) -> bool:
-    return bool(entry.fault and entry.step == START and KINDS[entry.fault.kind].is_load)
+    return bool(entry.fault and entry.step == START and FAULT_TYPES[entry.fault.type].is_load)
 
 
 def _keeps_thread(fault: Fault) -> bool:
     """Whether the fault has a thread while it waits for an event, for its change, or for a procedure."""
-    kind = KINDS[fault.kind]
-    return bool(fault.when or kind.change(fault, (), {}) or kind.changes_members)
+    fault_type = FAULT_TYPES[fault.type]
+    return bool(fault.when or fault_type.change(fault, (), {}) or fault_type.changes_members)
 
 
 def _progress_line(op: RecordOp, election: ElectionKind) -> str:
@@ -486,13 +494,17 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     resolved, step = op.resolved, op.value.get("step")
     if resolved is None:
         return _arm_progress_line(op) if step == ARM else election.phases.get(op.value["phase"], op.value["phase"])
-    short = f"{resolved.fault.id} {resolved.fault.kind}"
-    kind, hosts = resolved.kind, list(resolved.hosts)
-    ends_change = (step, op.type) == (STOP, "ok") and kind.changes_members
+    short = f"{resolved.fault.id} {resolved.fault.type}"
+    fault_type, hosts = resolved.fault_type, list(resolved.hosts)
+    ends_change = (step, op.type) == (STOP, "ok") and fault_type.changes_members
     if op.type == "invoke" or (ends_change and not resolved.effects):
         return ""
     if step == CHANGE or ends_change:
-        news = kind.describe(False, hosts, resolved.fault.params) if ends_change else kind.describe_change(hosts)
+        news = (
+            fault_type.describe(False, hosts, resolved.fault.params)
+            if ends_change
+            else fault_type.describe_change(hosts)
+        )
         return f"{short}: {op.error or news}"
     if step == STOP:
         measured = describe_measurements(op.f, op.value["evidence"])
@@ -521,7 +533,7 @@ def _describe_fault(resolved: ResolvedFault) -> str:
     fault = resolved.fault
     params = " ".join(f"{name}={value}" for name, value in fault.params.items())
     targets, successor = resolved.targets or resolved.hosts, ""
-    if resolved.kind.changes_members and len(targets) > 1:
+    if resolved.fault_type.changes_members and len(targets) > 1:
         targets, successor = targets[:1], f"by {targets[1]}"
     reason = f"({resolved.reason})" if resolved.reason else ""
-    return " ".join(filter(None, [fault.kind, fault.shape, params, f"of {', '.join(targets)}", reason, successor]))
+    return " ".join(filter(None, [fault.type, fault.shape, params, f"of {', '.join(targets)}", reason, successor]))

@@ -21,7 +21,7 @@ from onethrone.checker.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import custom, generator, latency, run_length, speedup, written_schedule
+from onethrone.harness.plan import custom, generated_schedule, latency, run_length, speedup, written_schedule
 from onethrone.harness.plan.checks import (
     MIN_PARTICIPANTS,
     has_changing_members,
@@ -40,7 +40,7 @@ from onethrone.harness.plan.schema import (
     service_hosts,
     system_of,
 )
-from onethrone.harness.results.run_op import client_promises, run_value
+from onethrone.harness.results.run_op import client_guarantees, run_value
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.systems import mixed, services
@@ -50,11 +50,11 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
-from onethrone.nemesis import member_rounds, possible_changes, target_lists
-from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts
-from onethrone.nemesis.kinds.backends import CLIENTS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
-from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
-from onethrone.nemesis.kinds.members import SAME, MemberKind
+from onethrone.nemesis import member_rounds, membership_validation, target_lists
+from onethrone.nemesis.fault_types.backends import CLIENTS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
+from onethrone.nemesis.fault_types.data import COPIES_MAX, copy_times
+from onethrone.nemesis.fault_types.members import SAME, MembershipFaultType
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Fault, conflicts
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Mistake, Schedule, ScheduleError, TooShort
@@ -97,14 +97,14 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
         return None, ""
     schedule = _read_schedule(plan)
     if plan.nemesis.repeat == "times":
-        schedule = generator.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
-    kinds = plan.nemesis.kinds or tuple(KINDS)
-    faults = tuple(fault for fault in schedule.faults if fault.kind in kinds)
+        schedule = generated_schedule.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
+    fault_types = plan.nemesis.faults or tuple(FAULT_TYPES)
+    faults = tuple(fault for fault in schedule.faults if fault.type in fault_types)
     if schedule.faults and not faults:
         raise UsageError(
-            f"none of its faults is of the kind {' or '.join(kinds)}",
+            f"none of its faults is of the kind {' or '.join(fault_types)}",
             where=written_schedule.name_of(plan.nemesis.schedule),
-            remedy=f"It has: {', '.join(_kinds_of(schedule))}.",
+            remedy=f"It has: {', '.join(_fault_types_of(schedule))}.",
         )
     whole, schedule = schedule, schedule.only(faults)
     left_out = _left_out(whole, schedule)
@@ -115,11 +115,11 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             where=written_schedule.name_of(plan.nemesis.schedule),
             remedy=remedy,
         )
-    if together := conflicts(_kinds_of(schedule)):
+    if together := conflicts(_fault_types_of(schedule)):
         raise UsageError(
             "\n".join(together),
             where=written_schedule.name_of(plan.nemesis.schedule),
-            remedy=Message("Leave one out with ", Option("kinds"), "."),
+            remedy=Message("Leave one out with ", Option("faults"), "."),
         )
     if refused := over_limits(plan, schedule):
         raise UsageError(
@@ -139,12 +139,12 @@ def with_spares(plan: Plan) -> Plan:
     Of hosts that exist, each spare is one member fewer.  So their number grows one by one until it is enough.  A drawn
     schedule makes do with those that there are.
     """
-    is_drawn = not plan.nemesis.schedule
-    if is_drawn and plan.hosts.names and plan.hosts.spares is not None:
+    is_generated = not plan.nemesis.schedule
+    if is_generated and plan.hosts.names and plan.hosts.spares is not None:
         return plan
     while (needed := _spares_needed(plan)) > (spares := plan.hosts.spares or 0):
         if plan.hosts.names and len(host_names(plan)) <= MIN_PARTICIPANTS:
-            if is_drawn:
+            if is_generated:
                 break
             raise UsageError(
                 f"the schedule needs {plural(needed, 'spare host')} besides {MIN_PARTICIPANTS} members, and there are "
@@ -158,10 +158,12 @@ def with_spares(plan: Plan) -> Plan:
 def _spares_needed(plan: Plan) -> int:
     """0 if the run will refuse its schedule anyway."""
     try:
-        needed = member_rounds.spares_for(plan.nemesis.kinds)
+        needed = member_rounds.spares_for(plan.nemesis.faults)
         if plan.nemesis.schedule:
             schedule = _read_schedule(plan)
-            schedule = schedule.only(fault for fault in schedule.faults if fault.kind in (plan.nemesis.kinds or KINDS))
+            schedule = schedule.only(
+                fault for fault in schedule.faults if fault.type in (plan.nemesis.faults or FAULT_TYPES)
+            )
             schedule = replace(schedule, servers=len(host_names(plan)))
             needed = max(schedule.spares, _named_spares(schedule, plan.hosts.names))
         return needed if needed and has_changing_members(plan, system_of(plan)) else 0
@@ -171,16 +173,18 @@ def _spares_needed(plan: Plan) -> int:
 
 def _named_spares(schedule: Schedule, hosts: Sequence[str]) -> int:
     """How many of these hosts, counted from the last, include all that join by name before any server has left."""
-    kinds = [(KINDS[fault.kind], fault.targets) for fault in schedule.faults]
-    changes = [(kind, targets) for kind, targets in kinds if isinstance(kind, MemberKind)]
+    fault_types = [(FAULT_TYPES[fault.type], fault.targets) for fault in schedule.faults]
+    changes = [
+        (fault_type, targets) for fault_type, targets in fault_types if isinstance(fault_type, MembershipFaultType)
+    ]
     named = {target_lists.host_of(targets) for _, targets in takewhile(lambda one: not one[0].removes, changes)}
     return next((len(hosts) - index for index, host in enumerate(hosts) if host in named), 0)
 
 
 def may_change_members(plan: Plan, schedule: Schedule | None) -> bool:
     """The value of `Ensemble.changes_members`.  `schedule` is the plan's, unless it is drawn or the cluster is live."""
-    kinds = plan.nemesis.kinds if schedule is None else [fault.kind for fault in schedule.faults]
-    return plan.hosts.spares is not None or any(KINDS[kind].changes_members for kind in kinds)
+    fault_types = plan.nemesis.faults if schedule is None else [fault.type for fault in schedule.faults]
+    return plan.hosts.spares is not None or any(FAULT_TYPES[fault_type].changes_members for fault_type in fault_types)
 
 
 def _read_schedule(plan: Plan) -> Schedule:
@@ -226,9 +230,17 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     for name, of_host in of_hosts.items():
         server = system.server(name)
         unsupported = server.unsupported_faults
-        needed = {backend for kind in KINDS if kind not in unsupported for backend in KINDS[kind].backends}
+        needed = {
+            backend
+            for fault_type in FAULT_TYPES
+            if fault_type not in unsupported
+            for backend in FAULT_TYPES[fault_type].backends
+        }
         reasons = {
-            backend: why for kind, why in unsupported.items() if kind in KINDS for backend in KINDS[kind].backends
+            backend: why
+            for fault_type, why in unsupported.items()
+            if fault_type in FAULT_TYPES
+            for backend in FAULT_TYPES[fault_type].backends
         }
         refused = {backend.name: why for backend, why in reasons.items() if backend not in needed}
         own = {DATA_DIR.name: "", DATA_COPY.name: ""}
@@ -264,20 +276,23 @@ def _why_no_clients(system: System, host: str, plan: Plan) -> str:
     return "" if system.profile().clients else f"{system.profile().name} has no clients ([clients] in a system file)"
 
 
-def usual_kinds(system: System, has_spares: bool = False) -> list[str]:
+def usual_fault_types(system: System, has_spares: bool = False) -> list[str]:
     """The kinds that a schedule for this system is drawn from if none are asked for."""
-    return generator.usual_kinds(system.profile(), has_spares)
+    return generated_schedule.usual_fault_types(system.profile(), has_spares)
 
 
-def impossible_kinds(system: System, capabilities: Capabilities) -> dict[str, str]:
+def impossible_fault_types(system: System, capabilities: Capabilities) -> dict[str, str]:
     """The kinds of fault that no schedule is drawn with, each with the reason.  `capabilities` are the usable ones."""
     by_host = {
-        host: {name: why for name, kind in KINDS.items() if (why := kind.why_not(of_host))}
+        host: {name: why for name, fault_type in FAULT_TYPES.items() if (why := fault_type.why_not(of_host))}
         | dict(system.server(host).unsupported_faults)
         for host, of_host in capabilities.items()
     }
     of_links = {
-        kind: why for own in by_host.values() for kind, why in own.items() if kind in KINDS and KINDS[kind].shaped
+        fault_type: why
+        for own in by_host.values()
+        for fault_type, why in own.items()
+        if fault_type in FAULT_TYPES and FAULT_TYPES[fault_type].shaped
     }
     return of_links | in_every_role(system, by_host)  # a link has ends on hosts of both roles
 
@@ -287,17 +302,17 @@ def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict
     return usable_capabilities({host: dict.fromkeys(BACKENDS, "") for host in hosts}, system)
 
 
-def impossible_usual_kinds(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
+def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
     """The usual kinds that the plan's schedule cannot have.  A kind that a plan asks for is refused instead."""
-    impossible = {} if plan.nemesis.schedule or plan.nemesis.kinds else impossible_kinds(system, capabilities)
-    return {kind: impossible[kind] for kind in usual_kinds(system) if kind in impossible}
+    impossible = {} if plan.nemesis.schedule or plan.nemesis.faults else impossible_fault_types(system, capabilities)
+    return {fault_type: impossible[fault_type] for fault_type in usual_fault_types(system) if fault_type in impossible}
 
 
 def lost_on_hosts(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> list[str]:
     """The usual kinds that these hosts cannot do although others could, in one line for each reason."""
-    anywhere = impossible_usual_kinds(plan, system, perfect_capabilities(ensemble.nodes, system))
-    here = impossible_usual_kinds(plan, system, _of_servers(capabilities, ensemble))
-    return Untestable({kind: why for kind, why in here.items() if kind not in anywhere}).reasons
+    anywhere = impossible_usual_fault_types(plan, system, perfect_capabilities(ensemble.nodes, system))
+    here = impossible_usual_fault_types(plan, system, _of_servers(capabilities, ensemble))
+    return Untestable({fault_type: why for fault_type, why in here.items() if fault_type not in anywhere}).reasons
 
 
 def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
@@ -305,7 +320,7 @@ def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
     if system.profile().provisional:
         return Untestable()
     run = msgspec.convert(run_op_value(plan, system, ensemble), RunOp)
-    run.impossible_faults = impossible_usual_kinds(plan, system, perfect_capabilities(ensemble.nodes, system))
+    run.impossible_faults = impossible_usual_fault_types(plan, system, perfect_capabilities(ensemble.nodes, system))
     return Untestable.of(run)
 
 
@@ -316,34 +331,40 @@ def choose(
     profile = system.profile()
     if fixed_schedule is None:
         of_servers = _of_servers(capabilities, ensemble)
-        _refuse_impossible_kinds(plan, of_servers, profile.candidates)
-        schedule, left_out = _draw(plan, system, _present(of_servers), ensemble)
+        _refuse_impossible_fault_types(plan, of_servers, profile.candidates)
+        schedule, left_out = _generate(plan, system, _present(of_servers), ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
         schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
     view, whole = roles_of(plan, system), _with_services(plan, system)
     inapplicable = {
-        kind: why
+        fault_type: why
         for name in capabilities
-        for kind, why in whole.server(name).unsupported_faults.items()
-        if name in schedule.hosts_exposed(kind, view)
+        for fault_type, why in whole.server(name).unsupported_faults.items()
+        if name in schedule.hosts_exposed(fault_type, view)
     }
-    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(capabilities, view)
+    refusals = [f"{fault_type}: {why}" for fault_type, why in inapplicable.items()] or schedule.refusals(
+        capabilities, view
+    )
     if refusals:
-        remaining = [kind for kind in _kinds_of(schedule) if kind not in inapplicable and _possible(kind, capabilities)]
-        leave_out = Message("Leave these kinds out: ", Option("kinds", ",".join(remaining)))
-        permission = clock_permission.remedy(capabilities.values(), _kinds_of(schedule))
+        remaining = [
+            fault_type
+            for fault_type in _fault_types_of(schedule)
+            if fault_type not in inapplicable and _possible(fault_type, capabilities)
+        ]
+        leave_out = Message("Leave these kinds out: ", Option("faults", ",".join(remaining)))
+        permission = clock_permission.remedy(capabilities.values(), _fault_types_of(schedule))
         remedy = joined("\n  ", [leave_out if remaining else "These hosts can do none of it.", permission])
         lacking = {
-            kind: why
-            for kind in _kinds_of(schedule)
-            for host in sorted(schedule.hosts_exposed(kind, view).intersection(capabilities))
-            if (why := KINDS[kind].why_not(capabilities[host]))
+            fault_type: why
+            for fault_type in _fault_types_of(schedule)
+            for host in sorted(schedule.hosts_exposed(fault_type, view).intersection(capabilities))
+            if (why := FAULT_TYPES[fault_type].why_not(capabilities[host]))
         }
         message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
         raise UnsupportedFaults(message, remedy=remedy, reasons=lacking | inapplicable)
-    if together := conflicts(_kinds_of(schedule)):
-        raise UsageError("\n".join(together), remedy=Message("Leave one out with ", Option("kinds"), "."))
+    if together := conflicts(_fault_types_of(schedule)):
+        raise UsageError("\n".join(together), remedy=Message("Leave one out with ", Option("faults"), "."))
     for version in releases.versions_in(schedule.faults):
         releases.system_at(plan, ensemble, version)
     return FilteredSchedule(schedule, left_out)
@@ -359,7 +380,7 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
         raise UnsupportedFaults(
             "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
             remedy="Change these faults, or leave them out.",
-            reasons={fault.kind: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
+            reasons={fault.type: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
         )
     roles = roles_of(plan, system)
     if (
@@ -384,20 +405,26 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
 def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistake]:
     """A mistake for each target or shape that needs a role which no host of the plan has."""
     roles = roles_of(plan, system)
-    deciders = len(roles.deciders or (roles.services if system.profile().provisional else ()))  # a first boot knows
+    coordinators = len(
+        roles.coordinators or (roles.services if system.profile().provisional else ())
+    )  # a first boot knows
     stores, replication = len(roles.servers) - len(roles.candidates), system.profile().replication
-    return schedule.missing_roles(stores, len(roles.candidates), deciders, not replication or replication.holds_lock)
+    return schedule.missing_roles(
+        stores, len(roles.candidates), coordinators, not replication or replication.holds_lock
+    )
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
     """By id, why a fault is impossible on the plan's hosts because of who is a member by then."""
     roles = roles_of(plan, system_of(plan))
-    return possible_changes.impossible(schedule.faults, len(host_names(plan)), roles.servers, services=roles.services)
+    return membership_validation.impossible(
+        schedule.faults, len(host_names(plan)), roles.servers, services=roles.services
+    )
 
 
 def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
     """Why the system cannot make this change of members; empty if it can, or if the fault is none."""
-    if not KINDS[fault.kind].changes_members:
+    if not FAULT_TYPES[fault.type].changes_members:
         return ""
     if why := why_fixed_members(plan, system):
         return why
@@ -413,12 +440,16 @@ def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
 
 def check_latency(plan: Plan, capabilities: Capabilities) -> None:
     """Raises UsageError if the plan has a latency, and a host cannot delay packets."""
-    reasons = {host: KINDS[latency.KIND].why_not(own) for host, own in capabilities.items() if plan.nemesis.latency_s}
+    reasons = {
+        host: FAULT_TYPES[latency.FAULT_TYPE].why_not(own)
+        for host, own in capabilities.items()
+        if plan.nemesis.latency_s
+    }
     if lines := [f"{host} cannot keep a latency: {why}" for host, why in reasons.items() if why]:
         raise UsageError("\n".join(lines), remedy=Message("Leave out ", Option("latency_s"), ", or use other hosts."))
 
 
-def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
+def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
     """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason.
 
     With a lease, it is enough that all candidates can do a fault of servers, or all servers of the store.
@@ -427,71 +458,76 @@ def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities, candidates:
         {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
     ]
     why = [
-        f"{name} cannot do {kind}: {reason}"
-        for kind in dict.fromkeys(plan.nemesis.kinds)
-        if KINDS[kind].shaped or not any(role and _possible(kind, role) for role in roles)
+        f"{name} cannot do {fault_type}: {reason}"
+        for fault_type in dict.fromkeys(plan.nemesis.faults)
+        if FAULT_TYPES[fault_type].shaped or not any(role and _possible(fault_type, role) for role in roles)
         for name, of_host in capabilities.items()
-        if (reason := KINDS[kind].why_not(of_host))
+        if (reason := FAULT_TYPES[fault_type].why_not(of_host))
     ]
     if why:
-        raise UsageError("\n".join(why), remedy=Message("Leave these kinds out of ", Option("kinds"), "."))
+        raise UsageError("\n".join(why), remedy=Message("Leave these kinds out of ", Option("faults"), "."))
 
 
-def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
+def generate(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
     """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
-    return _draw(plan, system, dict.fromkeys(host_names(plan), capabilities), ensemble or ensemble_of(plan))
+    return _generate(plan, system, dict.fromkeys(host_names(plan), capabilities), ensemble or ensemble_of(plan))
 
 
-def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
+def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
     """`capabilities` are by host."""
-    capabilities = _drawn_from(plan, capabilities)
+    capabilities = _capabilities_for_generator(plan, capabilities)
     try:
-        drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
+        generated = rules_of(system).generate(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:
         where = Message(Option("time_limit_s"), " (in a plan, [time] limit_s)")
         why = f"\n{run_length.explanation(plan, system)}" if run_length.is_too_slow(plan, system) else ""
         raise UsageError(f"{error}{why}", where=where) from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
-    drawn = _for_system(drawn, system, next(iter(capabilities)))
-    schedule, _ = _within_limits(plan, drawn)
-    if drawn.faults and not schedule.faults:
+    generated = _for_system(generated, system, next(iter(capabilities)))
+    schedule, _ = _within_limits(plan, generated)
+    if generated.faults and not schedule.faults:
         raise UsageError(
             Message("no fault of the schedule keeps to the limits ", Option("max_down"), " and ", Option("never")),
             remedy=Message("Allow more, or give a ", Option("schedule"), " of faults that do."),
         )
-    return FilteredSchedule(schedule, _left_out(drawn, schedule))
+    return FilteredSchedule(schedule, _left_out(generated, schedule))
 
 
 def _present(capabilities: Capabilities) -> dict[str, set[str]]:
     return {host: {name for name, why in own.items() if not why} for host, own in capabilities.items()}
 
 
-def _drawn_from(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
+def _capabilities_for_generator(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
     """A back end that moves the server's data is only for kinds that are asked for."""
-    moving = {backend.name for backend in BACKENDS.values() if backend.prepare and not plan.nemesis.kinds}
+    moving = {backend.name for backend in BACKENDS.values() if backend.prepare and not plan.nemesis.faults}
     return {host: own - moving for host, own in capabilities.items()}
 
 
 def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, str]:
     """By scenario, "" if the plan's storm can draw it, or else what would make it possible.  Raises ScheduleError."""
     capabilities = _of_servers(capabilities, ensemble)
-    present, impossible = _drawn_from(plan, _present(capabilities)), impossible_kinds(system, capabilities)
+    present, impossible = (
+        _capabilities_for_generator(plan, _present(capabilities)),
+        impossible_fault_types(system, capabilities),
+    )
     lacks = rules_of(system).scenarios(plan, present, run_op_value(plan, system, ensemble))
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
 
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
-    if unused := [kind for kind in lack.kinds if kind not in impossible]:
+    if unused := [fault_type for fault_type in lack.fault_types if fault_type not in impossible]:
         return f"needs {unused[0]} among the kinds of fault"
-    return f"needs {lack.kinds[0]}, but {impossible[lack.kinds[0]]}" if lack.kinds else f"needs {lack}"
+    return (
+        f"needs {lack.fault_types[0]}, but {impossible[lack.fault_types[0]]}" if lack.fault_types else f"needs {lack}"
+    )
 
 
-def describe_draw(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, Any]:
+def describe_generation(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, Any]:
     """The fields of the op `run` that say what a drawn schedule could have, and what not."""
     lacks = scenarios(plan, system, ensemble, capabilities)
     fields = {
-        "impossible_faults": impossible_usual_kinds(plan, system, _of_servers(capabilities, ensemble)),
+        "impossible_faults": impossible_usual_fault_types(plan, system, _of_servers(capabilities, ensemble)),
         "scenarios": {name: [sign.key for sign in SCENARIOS[name].shows] for name, why in lacks.items() if not why},
         "impossible_scenarios": {name: why for name, why in lacks.items() if why},
     }
@@ -500,41 +536,41 @@ def describe_draw(plan: Plan, system: System, ensemble: Ensemble, capabilities: 
 
 def _left_out(whole: Schedule, part: Schedule) -> str:
     kept = {fault.id for fault in part.faults}
-    return ", ".join(f"{fault.id} {fault.kind}" for fault in whole.faults if fault.id not in kept)
+    return ", ".join(f"{fault.id} {fault.type}" for fault in whole.faults if fault.id not in kept)
 
 
-def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:
+def _for_system(generated: Schedule, system: System, host: str) -> Schedule:
     """The schedule, with the parameters that only the system can give: its ports, and its next release."""
-    rng, faults, version = random.Random(f"ports {drawn.seed}"), [], ""
-    for fault in drawn.faults:
+    rng, faults, version = random.Random(f"ports {generated.seed}"), [], ""
+    for fault in generated.faults:
         params = dict(fault.params)
         if "port" in params:
-            params["port"] = rng.choice(_peer_ports(system, fault.kind))
-        if RELEASES in KINDS[fault.kind].backends:
-            params["version"] = version = version or _next_release(system, host, fault.kind)
+            params["port"] = rng.choice(_peer_ports(system, fault.type))
+        if RELEASES in FAULT_TYPES[fault.type].backends:
+            params["version"] = version = version or _next_release(system, host, fault.type)
         faults.append(replace(fault, params=params))
-    return replace(drawn, faults=tuple(faults))
+    return replace(generated, faults=tuple(faults))
 
 
-def _peer_ports(system: System, kind: str) -> list[int]:
+def _peer_ports(system: System, fault_type: str) -> list[int]:
     if ports := [port.number for port in system.profile().ports if port.peers]:
         return ports
     raise UsageError(
-        f"{kind}: the servers' ports are not known",
+        f"{fault_type}: the servers' ports are not known",
         remedy=Message("Give a ", Option("schedule"), " that names the port."),
     )
 
 
-def _next_release(system: System, host: str, kind: str) -> str:
+def _next_release(system: System, host: str, fault_type: str) -> str:
     if why := mixed.why_no_upgrade(system, host):
-        raise UsageError(f"{kind}: {why}", remedy=Message("Leave this kind out of ", Option("kinds"), "."))
+        raise UsageError(f"{fault_type}: {why}", remedy=Message("Leave this kind out of ", Option("faults"), "."))
     profile = system.profile()
     version = profile.settings.get("version", "")
     versions = list(system.releases() if version and isinstance(system, Versioned) else ())
     if version in versions[:-1]:
         return versions[versions.index(version) + 1]
     raise UsageError(
-        f"{kind}: no release after {profile.title or profile.name} is known",
+        f"{fault_type}: no release after {profile.title or profile.name} is known",
         remedy=Message(
             "Start with an earlier one (",
             Option("system"),
@@ -555,18 +591,18 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
     if limits == NO_LIMITS:
         return schedule, {}
     roles = roles_of(plan, system_of(plan))
-    beside = {"services": roles.services, "deciders": roles.deciders}
+    beside = {"services": roles.services, "coordinators": roles.coordinators}
     return within(schedule, limits, host_names(plan), roles.candidates, spares_of(plan.hosts), **beside)
 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:
     """The value of the run's op `run`.  `upgrades` are the system's other releases in this run."""
-    bounds = {"convergence_s": plan.bounds.convergence_s, "stepping_down_s": plan.bounds.stepping_down_s}
+    deadlines = {"convergence_s": plan.deadlines.convergence_s, "stepping_down_s": plan.deadlines.stepping_down_s}
     profiles = [release.profile() for release in (system, *upgrades)]
     profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
-    own_bounds = {name: bound_s for name, bound_s in bounds.items() if bound_s}
-    own_bounds |= {name: limit for name in LIMITS if (limit := getattr(plan.bounds, name)) is not None}
-    value = run_value(plan.name, plan.seed, system, ensemble, own_bounds, profile=profile)
+    own_deadlines = {name: deadline_s for name, deadline_s in deadlines.items() if deadline_s}
+    own_deadlines |= {name: limit for name in LIMITS if (limit := getattr(plan.limits, name)) is not None}
+    value = run_value(plan.name, plan.seed, system, ensemble, own_deadlines, profile=profile)
     sids = {host: node.sid for host, node in ensemble.nodes.items()}
     value["ensemble"] |= services.service_entries(system, sids, list(service_hosts(plan, system).values()))
     if upgrades:
@@ -574,23 +610,23 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
     if lowered := low_thresholds(plan):
         value["low_thresholds"] = lowered
-    if plan.promises:
-        value["promises"] = {custom.name_of(reference): reference for reference in plan.promises}
+    if plan.guarantees:
+        value["promises"] = {custom.name_of(reference): reference for reference in plan.guarantees}
     if plan.workload.custom_client:
         value |= _custom_workload_fields(plan, profile, value)
     elif plan.workload.is_default and profile.clients is not None:
         value["client_timeout_s"] = speedup.client_timeout_s(plan)
     if not plan.workload.is_default:
-        of_clients = [name for name in client_promises() if name != "availability" or not plan.workload.custom_client]
+        of_clients = [name for name in client_guarantees() if name != "availability" or not plan.workload.custom_client]
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
-        value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in of_clients]
+        value["claimed"] = [guarantee for guarantee in value.get("claimed", ()) if guarantee not in of_clients]
         value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
     value = speedup.with_allowance(value, plan)
-    stated = bounds | {"client_timeout_s": plan.workload.deadline_s}
-    value = latency.with_latency(value, plan.nemesis, [name for name, bound_s in stated.items() if bound_s])
+    stated = deadlines | {"client_timeout_s": plan.workload.deadline_s}
+    value = latency.with_latency(value, plan.nemesis, [name for name, deadline_s in stated.items() if deadline_s])
     if plan.time.speedup > 1:
         own = plan.with_key(speedup.KEY, 1.0)
-        value = _with_own_bounds(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
+        value = _with_own_deadlines(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
     return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
 
 
@@ -607,21 +643,26 @@ def _custom_workload_fields(plan: Plan, profile: Profile, value: dict[str, Any])
     return fields
 
 
-def _with_own_bounds(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:
+def _with_own_deadlines(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:
     """The op `run` of a fast run, from its values at both speeds.  The user's own bounds judge it."""
     names = ("convergence_s", "stepping_down_s")
-    fast_bounds = {name: fast["bounds"][name] for name in names}
+    fast_deadlines = {name: fast["bounds"][name] for name in names}
     longer = [name for name in (*names, "boot_s", "availability_s") if name in own["bounds"]]
-    bounds = fast["bounds"] | {name: max(fast["bounds"].get(name, 0), own["bounds"][name]) for name in longer}
+    deadlines = fast["bounds"] | {name: max(fast["bounds"].get(name, 0), own["bounds"][name]) for name in longer}
     if lease := fast.get("lease"):
-        fast_bounds["takeover_s"] = lease["takeover_s"]
+        fast_deadlines["takeover_s"] = lease["takeover_s"]
         fast = fast | {"lease": lease | {"takeover_s": max(lease["takeover_s"], own["lease"]["takeover_s"])}}
-    return fast | {"speedup": factor, "bounds": bounds, "fast_bounds": fast_bounds, "why": fast["why"] | own["why"]}
+    return fast | {
+        "speedup": factor,
+        "bounds": deadlines,
+        "fast_bounds": fast_deadlines,
+        "why": fast["why"] | own["why"],
+    }
 
 
-def _kinds_of(schedule: Schedule) -> list[str]:
-    return list(dict.fromkeys(fault.kind for fault in schedule.faults))
+def _fault_types_of(schedule: Schedule) -> list[str]:
+    return list(dict.fromkeys(fault.type for fault in schedule.faults))
 
 
-def _possible(kind: str, capabilities: Capabilities) -> bool:
-    return not any(map(KINDS[kind].why_not, capabilities.values()))
+def _possible(fault_type: str, capabilities: Capabilities) -> bool:
+    return not any(map(FAULT_TYPES[fault_type].why_not, capabilities.values()))

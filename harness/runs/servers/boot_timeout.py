@@ -66,8 +66,8 @@ def of_run(plan: Plan, system: System, cluster: Cluster) -> BootTimeout:
 
 def declared_s(profile: Profile) -> float:
     """The time that a system declares for booting and then electing a leader."""
-    election_s = max((claim.bound_s for claim in profile.claims if claim.promise == "convergence"), default=0.0)
-    return float(math.ceil(profile.timing.boot_bound_s + election_s))
+    election_s = max((spec.deadline_s for spec in profile.guarantees if spec.guarantee == "convergence"), default=0.0)
+    return float(math.ceil(profile.timing.boot_deadline_s + election_s))
 
 
 def health_budget_s(check: HealthCheck) -> float:

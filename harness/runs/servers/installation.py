@@ -16,7 +16,7 @@ from onethrone.harness.runs.servers.releases import Release
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import WithServices, health_check
-from onethrone.nemesis.kinds.backends import SECCOMP, SNAPSHOTS, VDSO
+from onethrone.nemesis.fault_types.backends import SECCOMP, SNAPSHOTS, VDSO
 
 ELF_MAGIC = b"\x7fELF"
 """The first bytes of a Linux executable."""

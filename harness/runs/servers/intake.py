@@ -80,7 +80,7 @@ _EVENT_ERRORS = {
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
     "syncs-failed": "the supervisor of its server's syncs ended with code {code}, so the server was killed",
     "filter-failed": "our seccomp filter may have made its server exit with EINTR: {error}. "
-    "Use --kinds to leave out disk-slow, disk-failing and power-cut",
+    "Use --faults to leave out disk-slow, disk-failing and power-cut",
     "container-failed": "its container cannot be started: {error}",
     "repair-failed": "its server's good data cannot be put back: {error}",
     "tail-failed": "its {stream} cannot be read: {error}",
@@ -95,7 +95,7 @@ class NoEpochs(UsageError):
         super().__init__(
             f"{host} leads without an epoch, but {system} claims unique-leader, which needs one",
             remedy="Report the leader's epoch. If the system has none, give its profile the claim "
-            'PromiseClaim("unique-leader", "reported").',
+            'GuaranteeSpec("unique-leader", "reported").',
         )
 
 

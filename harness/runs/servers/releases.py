@@ -30,8 +30,8 @@ from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems import mixed, notation
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
-from onethrone.nemesis.faults import KINDS, Fault
-from onethrone.nemesis.kinds.backends import RELEASES
+from onethrone.nemesis.fault_types.backends import RELEASES
+from onethrone.nemesis.faults import FAULT_TYPES, Fault
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,9 @@ class Releases(contextlib.ExitStack):
 
 def versions_in(faults: Iterable[Fault]) -> list[str]:
     """The releases that these faults name, each once."""
-    return list(dict.fromkeys(fault.params["version"] for fault in faults if RELEASES in KINDS[fault.kind].backends))
+    return list(
+        dict.fromkeys(fault.params["version"] for fault in faults if RELEASES in FAULT_TYPES[fault.type].backends)
+    )
 
 
 def system_at(plan: Plan, ensemble: Ensemble, version: str) -> System:
@@ -102,7 +104,7 @@ def system_at(plan: Plan, ensemble: Ensemble, version: str) -> System:
     return mixed.create(plan.system, by_host, settings_of(plan), ensemble)
 
 
-def check_claims(system: System, release: Release) -> None:
+def check_same_guarantees(system: System, release: Release) -> None:
     """Raises UsageError if the release claims less than the system, whose claims are in the history already."""
     own = system.profile()
     if mixed.weakest_of([own, release.system.profile()]) != mixed.weakest_of([own]):

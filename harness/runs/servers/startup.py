@@ -484,8 +484,8 @@ class StartOrder:
         began_ns = max([steps_ns[0], *last_exit_ns.values()])
         steps_ns = [began_ns, *(step_ns for step_ns in steps_ns if step_ns > began_ns)]
         steps_ns += [now] if self._services or self._checked else []  # either may still be forming the cluster
-        bound_ns = min(run.boot_deadline_ns, (run.at_fast_bounds().bounds.convergence_s or 0) * 1e9)
-        floor_ns = next((step_ns for step_ns in steps_ns if now - step_ns < bound_ns), steps_ns[-1])
+        deadline_ns = min(run.boot_deadline_ns, (run.at_fast_deadlines().deadlines.convergence_s or 0) * 1e9)
+        floor_ns = next((step_ns for step_ns in steps_ns if now - step_ns < deadline_ns), steps_ns[-1])
         self._setup_s = round(max(0, floor_ns - first_ns) / 1e9, 1) if reports else 0.0
         return [
             report._replace(controller_ns=max(report.controller_ns, floor_ns))

@@ -49,7 +49,7 @@ class Recognized(msgspec.Struct, frozen=True):
     def lacks_something(self) -> bool:
         """Whether other servers of this system could have had bounds or clients that these have not."""
         can_have = knowledge.of(self.system).inspect or knowledge.description(self.system)
-        return bool(can_have and (self.assumed.no_bounds or self.assumed.no_clients))
+        return bool(can_have and (self.assumed.no_deadlines or self.assumed.no_clients))
 
 
 class Timeout(NamedTuple):
@@ -69,8 +69,8 @@ def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Coll
     else:
         fitting = (tier for tier in recognition.tiers(logs) if file.system in ("", tier.format.name))
         tiers = [recognition.without_standalone(tier, services) for tier in fitting]
-    completed = [recognition.with_deciders(tier, logs, services) for tier in tiers if tier]
-    return max(completed, key=lambda tier: bool(tier.deciders), default=None)
+    completed = [recognition.with_coordinators(tier, logs, services) for tier in tiers if tier]
+    return max(completed, key=lambda tier: bool(tier.coordinators), default=None)
 
 
 def missing_members(
@@ -81,9 +81,11 @@ def missing_members(
         return []
     peers = recognition.silent_peers(tier.members, logs, services)
     if (stores := recognition.decided_by(tier.format)) and tier.format.name not in stores:  # replicas name no peer
-        twins = guess.started_alike(services, tier.members)
-        peers += [name for name, log in logs.items() if not log.role and (log.format is tier.format or name in twins)]
-    return [name for name in dict.fromkeys(peers) if name not in tier.deciders]
+        lookalikes = guess.started_alike(services, tier.members)
+        peers += [
+            name for name, log in logs.items() if not log.role and (log.format is tier.format or name in lookalikes)
+        ]
+    return [name for name in dict.fromkeys(peers) if name not in tier.coordinators]
 
 
 def late_databases(
@@ -109,9 +111,13 @@ def awaited(
     A database starts after its store, and Sentinels after their database.  So beside either, copies of a server count,
     unless they have `booted` and their logs are of no known system.  Those are probably copies of an application.
     """
-    names = [*missing_members(file, tier, logs, services), *late_databases(file, tier, logs, services), *tier.deciders]
+    names = [
+        *missing_members(file, tier, logs, services),
+        *late_databases(file, tier, logs, services),
+        *tier.coordinators,
+    ]
     may_be_store = not file.members and any(recognition.decides(tier.format, each) for each in formats())
-    if may_be_store or (recognition.decided_by(tier.format) and not tier.deciders):
+    if may_be_store or (recognition.decided_by(tier.format) and not tier.coordinators):
         copies = [name for group in guess.replicas(services, tier.members) for name in group]
         names += [name for name in copies if name not in booted or logs[name].format]
     return [name for name in names if not (logs[name].role or logs[name].is_no_voter)]
@@ -132,7 +138,7 @@ def checked_tier(
     """
     tier, boot = chosen_tier(file, logs, services), _FirstBoot(file, path, logs, exited, services, timeout)
     if tier and not tier.format.standing_leader:
-        raise boot.only_deciders(tier)
+        raise boot.only_coordinators(tier)
     if tier is None or len(tier.voters) < tier.members_min:
         raise boot.no_cluster(tier)
     boot.require_all_members(tier)
@@ -171,7 +177,7 @@ class _FirstBoot(NamedTuple):
     def _samples(self, names: Iterable[str]) -> list[str]:
         return [f"{name} logs: {_sample(self.logs[name])}" for name in names if name not in self.exited]
 
-    def only_deciders(self, tier: Tier) -> UsageError:
+    def only_coordinators(self, tier: Tier) -> UsageError:
         hint = f'{self._in_file} list them as `members`, and add system = "{tier.format.name}"'
         return self._error(
             f"{tier} only decides the failover of other servers, and a run tests those",
@@ -197,9 +203,9 @@ class _FirstBoot(NamedTuple):
         remedy = f"Onethrone needs {releases}. " if declared else ""
         remedy += (
             f'To test without the settings, and without built-in clients: {self._in_file} add convergence = "30s", '
-            "or your own bound, under [claims]."
+            "or your own bound, under [guarantees]."
         )
-        return self._error(f"no failover could be judged, because {keys.assumed.no_bounds}", remedy)
+        return self._error(f"no failover could be judged, because {keys.assumed.no_deadlines}", remedy)
 
     def require_all_members(self, tier: Tier) -> None:
         """Raises UsageError."""
@@ -263,24 +269,24 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable
     notes += [
         f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
         for other in recognition.tiers(logs)
-        if len(other.voters) >= other.members_min and not set(other.members) & {*tier.members, *tier.deciders}
+        if len(other.voters) >= other.members_min and not set(other.members) & {*tier.members, *tier.coordinators}
     ]
     group = next(filter(None, (log.group for log in tier.voters)), "")
     assumed = msgspec.structs.replace(assumed, group=group, events=_events(tier), notes=tuple(notes))
-    deciders = tuple(guess.in_order({*tier.deciders, *assumed.deciders}))
-    return Recognized(tier.members, tier.format.name, msgspec.structs.replace(assumed, deciders=deciders))
+    coordinators = tuple(guess.in_order({*tier.coordinators, *assumed.coordinators}))
+    return Recognized(tier.members, tier.format.name, msgspec.structs.replace(assumed, coordinators=coordinators))
 
 
-def require_deciders(
+def require_coordinators(
     tier: Tier, keys: Recognized, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]
 ) -> None:
     """Raises UsageError for a database that nothing would fail over, unless a run can still measure something.
 
     It quotes the other services too: one that its policy restarts again and again has not `exited`.
     """
-    is_alone = recognition.decided_by(tier.format) and keys.assumed.no_bounds and not keys.assumed.deciders
+    is_alone = recognition.decided_by(tier.format) and keys.assumed.no_deadlines and not keys.assumed.coordinators
     if is_alone and (exited or len(keys.members) < guess.MEMBERS_MIN):
-        problem = f"the logs show {tier}, but nothing that decides its failover: {keys.assumed.no_bounds}"
+        problem = f"the logs show {tier}, but nothing that decides its failover: {keys.assumed.no_deadlines}"
         remedy = "See why a service exited." if exited else "Add the services that do, or see why they do not start."
         others = [log for name, log in logs.items() if log.lines and name not in (*keys.members, *exited)]
         lines = [*(_failure(logs[name]) for name in exited), *(f"{log.name} logs: {_sample(log)}" for log in others)]
@@ -294,7 +300,7 @@ def require_settings(
 
     A run would inject minutes of faults, and could not judge a single failover.
     """
-    if not keys.assumed.unreadable or "convergence" in file.claims:
+    if not keys.assumed.unreadable or "convergence" in file.guarantees:
         return
     boot = _FirstBoot(file, path, logs, exited, ())
     raise boot.unreadable_settings(keys)

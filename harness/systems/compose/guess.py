@@ -51,7 +51,7 @@ def members(services: Collection[Service]) -> list[str]:
         largest = max(sets, key=len, default=[])
         if len(largest) >= MEMBERS_MIN:
             names = [one.name for one in largest]
-            return in_order({*names, *peers(services, names), *_twins(services, largest)})
+            return in_order({*names, *peers(services, names), *_lookalikes(services, largest)})
     return []
 
 
@@ -75,15 +75,15 @@ def _watched(services: Collection[Service]) -> list[str]:
     return [name for name in redis if sentinels and name not in sentinels and not _CLIENT.search(name)]
 
 
-def _twins(services: Collection[Service], known: Collection[Service]) -> list[str]:
+def _lookalikes(services: Collection[Service], known: Collection[Service]) -> list[str]:
     """The services that differ from a member only in names and numbers, unless their own name suggests a client."""
 
     def shape(one: Service) -> tuple[str, ...]:
         return _repository(one), *_words(one), *sorted(one.container.environment)
 
     shapes = [shape(one) for one in known if one.built_from or shape(one)[1:]]  # an image alone says too little
-    twins = [one.name for one in services if shape(one) in shapes and one.name not in jobs(services)]
-    return [name for name in twins if not _CLIENT.search(name)]
+    lookalikes = [one.name for one in services if shape(one) in shapes and one.name not in jobs(services)]
+    return [name for name in lookalikes if not _CLIENT.search(name)]
 
 
 def peers(services: Collection[Service], known: Collection[str]) -> list[str]:

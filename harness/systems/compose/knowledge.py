@@ -125,12 +125,12 @@ def inspect(system: str, servers: Servers, services: Iterable[Service] = ()) -> 
         return read(servers, logins(system, services))
     except (UsageError, HostError) as error:
         why = f"its configuration could not be read ({str(error.message).splitlines()[0]})"
-        return AssumedTable(no_bounds=why, no_clients=why, unreadable=True)
+        return AssumedTable(no_deadlines=why, no_clients=why, unreadable=True)
 
 
 def unknown(why: str, no_clients: str = "") -> AssumedTable:
     """The table of a cluster whose bounds are unknown, and which gets no built-in clients (rule 2)."""
-    return AssumedTable(no_bounds=why, no_clients=no_clients or why)
+    return AssumedTable(no_deadlines=why, no_clients=no_clients or why)
 
 
 def log_of(server: RunningServer) -> str:

@@ -19,7 +19,7 @@ from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose.mounts import Tree
 from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
-from onethrone.nemesis.injector.network.names import NAME
+from onethrone.nemesis.injector.network.dns_control import NAME
 
 HOSTNAME_MAX = 63
 SERVICES_MAX = 64

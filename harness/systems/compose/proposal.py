@@ -11,7 +11,7 @@ The rules:
 3.  Followers that are misread would be accused of having no leader.  A candidate that loses may log nothing, and a
     trial need not show that.  So the file reads followers only if they name their leader, or their role in each line,
     and the replay allows it.  Otherwise it only reads where a leadership ends.
-4.  The bound is BOUND_FACTOR times the slowest failover, since a split vote or a restart may take several rounds.
+4.  The bound is DEADLINE_FACTOR times the slowest failover, since a split vote or a restart may take several rounds.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ from onethrone.harness.systems.toml_system import placeholders
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 
-BOUND_FACTOR, BOUND_MIN_S = 5, 10
-UNMEASURED_BOUND_S = 30
+DEADLINE_FACTOR, DEADLINE_MIN_S = 5, 10
+UNMEASURED_DEADLINE_S = 30
 """The bound if the trial saw no failover."""
 SHAPES_MAX = 2000
 """Maximum number of differently worded lines that are kept of one member."""
@@ -357,18 +357,20 @@ def system_file(trial: Trial, keys: Document, *, has_reader: bool = False) -> tu
     findings += [] if is_consistent else ["These patterns misread a part of what happened, so check them with care."]
     own = {"members": [one.name for one in trial.members.values()], "detect_s": max(1, math.ceil(slowest_s))}
     own |= {} if identity == "{host}" else {"id": identity}
-    rest = {key: value for key, value in keys.items() if key not in ("claims", "patterns")}
+    rest = {key: value for key, value in keys.items() if key not in ("guarantees", "patterns")}
     lines = [_HEADING, *(f"# {finding}" for finding in findings), "", tomli_w.dumps({"compose": ""} | own | rest)]
     lines += ["[patterns]", *_pattern_lines(trial, identity, patterns)] if patterns or "patterns" in keys else []
     chosen = {pattern.key for pattern in patterns}
     lines.append(tomli_w.dumps({key: value for key, value in keys.get("patterns", {}).items() if key not in chosen}))
     has_epochs = all("(?P<epoch>" in text for key, text in patterns if key == "leads")
-    bound_s = max(BOUND_MIN_S, 5 * math.ceil(BOUND_FACTOR * slowest_s / 5)) if slowest_s else UNMEASURED_BOUND_S
-    source = f"at least {BOUND_FACTOR} times the slowest failover" if slowest_s else "only a default"
-    lines += ["[claims]", f"# The bound of convergence is {source}. Replace it with what your timeouts promise."]
+    deadline_s = (
+        max(DEADLINE_MIN_S, 5 * math.ceil(DEADLINE_FACTOR * slowest_s / 5)) if slowest_s else UNMEASURED_DEADLINE_S
+    )
+    source = f"at least {DEADLINE_FACTOR} times the slowest failover" if slowest_s else "only a default"
+    lines += ["[guarantees]", f"# The bound of convergence is {source}. Replace it with what your timeouts promise."]
     lines += [] if has_epochs else ["# To claim unique-leader, log the term in the line of `leads`, and capture it."]
-    claims = ({"unique-leader": "always"} if patterns and has_epochs else {}) | {"convergence": f"{bound_s}s"}
-    return "\n".join([*lines, tomli_w.dumps(claims | keys.get("claims", {}))]), findings
+    guarantees = ({"unique-leader": "always"} if patterns and has_epochs else {}) | {"convergence": f"{deadline_s}s"}
+    return "\n".join([*lines, tomli_w.dumps(guarantees | keys.get("guarantees", {}))]), findings
 
 
 def _missed_failovers(trial: Trial) -> list[str]:

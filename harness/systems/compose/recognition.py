@@ -141,7 +141,7 @@ class Tier:
     format: LogFormat
     voters: Sequence[ServiceLog]
     observers: Sequence[ServiceLog] = ()
-    deciders: Sequence[str] = ()
+    coordinators: Sequence[str] = ()
     standalone: Sequence[str] = ()
 
     @property
@@ -197,13 +197,13 @@ def without_standalone(tier: Tier, services: Collection[Service]) -> Tier:
     return rest if is_cluster and {*alone} <= {*tier.leaders} and not is_sharded(tier.format) else tier
 
 
-def with_deciders(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> Tier:
+def with_coordinators(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> Tier:
     """Rule 4.  Of several stores, the one that a member names counts.  So does a server of it that has no role yet."""
     named = guess.named_by([one for one in services if one.name in tier.members], services)
     own = [log.name for log in tier.voters if log.decides_for(tier.format)]
     stores = [other.members for other in tiers(logs) if decides(other.format, tier.format)]
     store = max(stores, key=lambda names: not named.isdisjoint(names), default=[])
-    return replace(tier, deciders=guess.in_order({*own, *store, *silent_peers(store, logs, services)}))
+    return replace(tier, coordinators=guess.in_order({*own, *store, *silent_peers(store, logs, services)}))
 
 
 def silent_peers(names: Collection[str], logs: Mapping[str, ServiceLog], services: Collection[Service]) -> list[str]:
@@ -218,7 +218,7 @@ def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collect
     Beside a database, services that merely look alike are proxies, applications, or deciders that log to a file.
     """
     others = [other for other in tiers(logs) if {*other.members}.isdisjoint(tier.members)]
-    others = [other for other in others if other.members[0] not in tier.deciders]
+    others = [other for other in others if other.members[0] not in tier.coordinators]
     clusters = {str(other): other.members for other in others if len(other.voters) > 1}
     voters = [name for other in others for name in other.members]
     own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too

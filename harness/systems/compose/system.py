@@ -5,7 +5,7 @@ its own.  The file's other services run beside them.  Three layers describe it, 
 
     the built-in system that `system` names      its words, its formulas for bounds, its clients and its status
     the table [assumed]                          the members' real timeouts and ports, from a first boot
-    the file's own keys                          whatever you know better, such as one bound under [claims]
+    the file's own keys                          whatever you know better, such as one bound under [guarantees]
 
 The rules:
 
@@ -31,7 +31,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.interface import Need
 from onethrone.checker.plural import plural
-from onethrone.checker.schema import Replication
+from onethrone.checker.replication import Replication
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
@@ -47,8 +47,8 @@ from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import (
     ClientSpec,
     Ensemble,
+    GuaranteeSpec,
     Profile,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     System,
@@ -59,14 +59,14 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.timeouts import NumericSetting
-from onethrone.harness.systems.toml_system import claims, in_force, log_format, placeholders, programs, schema
+from onethrone.harness.systems.toml_system import guarantees, in_force, log_format, placeholders, programs, schema
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.system import TomlSystem, first_comment, settings_class, with_settings
 from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, SystemFile
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
 
-BOOT_BOUND_S = 120.0
+BOOT_DEADLINE_S = 120.0
 """The default of `boot_s`.  Nobody knows what an entrypoint does before it starts the server."""
 
 _OWN_START = (
@@ -120,7 +120,7 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
         member_hosts = tuple(map(services.host_of, members_of(file, project)))
         _has_own_patterns = bool(own.sources("leads"))
-        _claim_sources = dict.fromkeys(file.claims.keys() - own.claims.keys(), "from the servers' timeouts")
+        _deadline_sources = dict.fromkeys(file.guarantees.keys() - own.guarantees.keys(), "from the servers' timeouts")
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
@@ -225,7 +225,7 @@ def described_by(file: SystemFile, system: str) -> SystemFile | None:
 
 def _catalog_file(file: SystemFile) -> Path | None:
     """Its system's file in the catalog, if the members answer that file's poll."""
-    answers = knowledge.description(file.system) and file.assumed is not None and not file.assumed.no_bounds
+    answers = knowledge.description(file.system) and file.assumed is not None and not file.assumed.no_deadlines
     return descriptions()[file.system] if answers and not file.in_force.command else None
 
 
@@ -248,21 +248,23 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
     base = placeholders.with_settings(in_force.applied(schema.read_document(path), file.assumed))
     if file.assumed.no_clients and file.clients is None:
         base.pop("clients", None)
-        needs = {name: promise.needs for name, promise in catalog.promises().items()}
-        base["claims"] = {name: claim for name, claim in base["claims"].items() if "clients" not in needs[name]}
+        needs = {name: guarantee.needs for name, guarantee in catalog.guarantees().items()}
+        base["guarantees"] = {name: spec for name, spec in base["guarantees"].items() if "clients" not in needs[name]}
     if "poll" not in base and "leads" not in base.get("patterns", {}):
         base.pop("log_format", None)  # the reader of `import` understands more layouts of the log
-    own_deciders = base.get("replication", {}).pop("deciders", ())  # the Compose file has its own, in their place
+    own_coordinators = base.get("replication", {}).pop(
+        "coordinators", ()
+    )  # the Compose file has its own, in their place
     ports = file.assumed.client_ports
-    endpoints = ",".join(f"{name}:{ports[name]}" if name in ports else name for name in file.assumed.deciders)
-    values = dict.fromkeys(own_deciders, shlex.quote(endpoints))
+    endpoints = ",".join(f"{name}:{ports[name]}" if name in ports else name for name in file.assumed.coordinators)
+    values = dict.fromkeys(own_coordinators, shlex.quote(endpoints))
     commands = [(base.get(name, {}), "command") for name in ("poll", "clients")]
     for table, key in (*commands, *((base, key) for key in SERVER_COMMANDS if key != "start")):
         if table.get(key):
             table[key] = _ON_HOST + shlex.quote(f"cd .. && {placeholders.fill(table[key], values)}")
     tables = {
         "programs": programs.used_by(base.get("programs", {}), base.get("start", ""), []),
-        "claims": base["claims"],
+        "guarantees": base["guarantees"],
         "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
     }
     forming = _FORMING if file.assumed.unformed else ("ready",) if "replication" in base else ()  # it may be rewound
@@ -276,7 +278,7 @@ class ComposeSystem(TomlSystem):
     names: MemberNames
     _has_own_patterns = False
     """Whether the user's file has [patterns] or [poll].  Otherwise no message may send the user there."""
-    _claim_sources: Mapping[str, str] = {}
+    _deadline_sources: Mapping[str, str] = {}
     """Where each bound comes from that the user's file does not claim itself."""
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
@@ -298,7 +300,7 @@ class ComposeSystem(TomlSystem):
         self._project, self._given, self._member_names = project, given, members
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
         self._create_names = partial(MemberNames, self._members)
-        super().__init__(file if "boot_s" in given else msgspec.structs.replace(file, boot_s=BOOT_BOUND_S), ensemble)
+        super().__init__(file if "boot_s" in given else msgspec.structs.replace(file, boot_s=BOOT_DEADLINE_S), ensemble)
         self._format = format_of(file.system)
 
     def _member(self, host: str) -> str:
@@ -323,15 +325,15 @@ class ComposeSystem(TomlSystem):
     def profile(self) -> Profile:
         file, own, built_in = self._file, super().profile(), self._built_in()
         profile = self._on_top_of(built_in.profile(), own) if built_in else self._with_format(own)
-        profile = replace(profile, claims=self._claims(profile), timing=self._timing(profile.timing))
+        profile = replace(profile, guarantees=self._guarantees(profile), timing=self._timing(profile.timing))
         if built_in:
-            run_s = run_length_s(profile.claims, profile.timing.detect_s)
+            run_s = run_length_s(profile.guarantees, profile.timing.detect_s)
             profile = replace(profile, timing=replace(profile.timing, run_s=run_s))
         directory = next((node.directory for node in self._nodes.values()), "")
         others = guess.in_order(self._project.services.keys() - self._member_names)
         return replace(
             profile,
-            features=replace(profile.features, must_recover="convergence" not in file.claims),
+            features=replace(profile.features, must_recover="convergence" not in file.guarantees),
             name=file.name,
             title=file.title or (self._format.title if self._format else file.name),
             systems={host: one.name for host, one in self._members.items()},
@@ -350,11 +352,11 @@ class ComposeSystem(TomlSystem):
 
     def _replication(self) -> Replication | None:
         """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
-        if (own := super()._replication()) is None and not self._assumed.deciders:
+        if (own := super()._replication()) is None and not self._assumed.coordinators:
             return Replication() if len(self._member_names) < guess.MEMBERS_MIN else None
         own, hosts = own or Replication(), {one.name: host for host, one in self._members.items()}
-        names = own.deciders or self._assumed.deciders
-        return msgspec.structs.replace(own, deciders=tuple(hosts.get(name, name) for name in names))
+        names = own.coordinators or self._assumed.coordinators
+        return msgspec.structs.replace(own, coordinators=tuple(hosts.get(name, name) for name in names))
 
     def _on_top_of(self, base: Profile, own: Profile) -> Profile:
         """The built-in system's profile, with what the file says itself."""
@@ -404,27 +406,27 @@ class ComposeSystem(TomlSystem):
         return replace(
             own,
             ports=ports,
-            claims=(*own.claims, PromiseClaim("unique-leader")),
+            guarantees=(*own.guarantees, GuaranteeSpec("unique-leader")),
             words=self._format.words,
         )
 
-    def _claims(self, profile: Profile) -> list[PromiseClaim]:
+    def _guarantees(self, profile: Profile) -> list[GuaranteeSpec]:
         """The claims that the members' logs and their known timeouts let us judge (rules 1 and 2)."""
-        result: Iterable[PromiseClaim] = profile.claims
+        result: Iterable[GuaranteeSpec] = profile.guarantees
         if self._format is not None:
             lacking: set[Need] = {"disk", "restarts", "internals", "votes"}
             lacking.update([] if self._format.has_epochs else ["epochs"])
             result = attached.only_reported(result, lacking, "the members' default log does not have the data for it")
-        if why := self._assumed.no_bounds:
-            result = attached.only_reported(result, {"bounds"}, f"no bound is known: {why}")
+        if why := self._assumed.no_deadlines:
+            result = attached.only_reported(result, {"deadlines"}, f"no bound is known: {why}")
         if profile.clients is None:
             result = attached.only_reported(result, {"clients"}, self._assumed.no_clients or "there are no [clients]")
         if self._file.clients is not None:
             result = attached.only_reported(result, {"appends"}, "the file does not claim it for its [clients]")
-        by_name = {claim.promise: claim for claim in result}
-        sources = self._claim_sources
-        by_name |= {name: claims.claim_of(self._file, name, sources.get(name, "")) for name in self._file.claims}
-        return [claim for name, claim in by_name.items() if catalog.claimed_as(name) == name]
+        by_name = {spec.guarantee: spec for spec in result}
+        sources = self._deadline_sources
+        by_name |= {name: guarantees.spec_of(self._file, name, sources.get(name, "")) for name in self._file.guarantees}
+        return [spec for name, spec in by_name.items() if catalog.declared_as(name) == name]
 
     def _timing(self, timing: Timing) -> Timing:
         file = self._file
@@ -432,8 +434,8 @@ class ComposeSystem(TomlSystem):
             timing = replace(timing, detect_s=file.detect_s, detection_s=file.detection_s)
         if "lookups" in self._given:
             timing = replace(timing, lookups=file.lookups)
-        boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_BOUND_S, timing.boot_bound_s)
-        return replace(timing, boot_bound_s=boot_s, snapshot_writes=file.snapshot_writes)
+        boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_DEADLINE_S, timing.boot_deadline_s)
+        return replace(timing, boot_deadline_s=boot_s, snapshot_writes=file.snapshot_writes)
 
     def _assumptions(self, profile: Profile) -> Iterator[str]:
         file = self._file
@@ -448,11 +450,11 @@ class ComposeSystem(TomlSystem):
                 if key.endswith(("_ms", "_s", "_limit", "_multiplier"))
             ]
             system = f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
-            deciders = [*self._assumed.deciders]
-            yield f"{system}; their failover is decided on {join_names(deciders)}" if deciders else system
-            for claim in profile.claims:
-                if claim.kind == "within" and claim.promise == "convergence":
-                    yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"
+            coordinators = [*self._assumed.coordinators]
+            yield f"{system}; their failover is decided on {join_names(coordinators)}" if coordinators else system
+            for spec in profile.guarantees:
+                if spec.kind == "within" and spec.guarantee == "convergence":
+                    yield f"the bound of {spec.guarantee} is {spec.deadline_s:g} s ({spec.formula})"
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
         if self._assumed.unformed:

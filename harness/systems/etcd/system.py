@@ -37,10 +37,10 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    GuaranteeSpec,
     Node,
     Profile,
     Program,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     Timing,
@@ -57,7 +57,7 @@ CONFIG = "etcd.yaml"
 TOKEN = "onethrone"
 """The cluster token, from which etcd derives the ids of its members."""
 
-BOOT_BOUND_S = 30.0
+BOOT_DEADLINE_S = 30.0
 """It reads its whole write-ahead log first, from a disk that a fault may have made slow."""
 
 EVENT_LINES: dict[str, EventLines] = {
@@ -120,15 +120,15 @@ class Etcd:
     def profile(self) -> Profile:
         settings, election_s = self._settings, self._settings.election_ms / 1000
         not_logged = "etcd does not log the data that it needs"
-        claims = (
-            PromiseClaim(
+        guarantees = (
+            GuaranteeSpec(
                 "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
             ),
-            PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
-            PromiseClaim("linearizable-reads"),
-            PromiseClaim("linearizable"),
+            GuaranteeSpec("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
+            GuaranteeSpec("linearizable-reads"),
+            GuaranteeSpec("linearizable"),
             *(
-                PromiseClaim(name, "reported", why=not_logged)
+                GuaranteeSpec(name, "reported", why=not_logged)
                 for name in ("evidence", "leader-history", "votes", "stored")
             ),
         )
@@ -137,14 +137,14 @@ class Etcd:
         kept_entries = (settings.snapshot_count or 100_000) + (settings.snapshot_catchup_entries or 5000)
         return Profile(
             "etcd",
-            claims,
+            guarantees,
             Timing(
                 detect_s=2 * election_s,
                 detection_s=election_s,
-                boot_bound_s=BOOT_BOUND_S,
+                boot_deadline_s=BOOT_DEADLINE_S,
                 availability_s=6 * election_s + 5,
                 lookups=UNCACHED,
-                run_s=run_length_s(claims, 2 * election_s),
+                run_s=run_length_s(guarantees, 2 * election_s),
                 snapshot_writes=kept_entries if thresholds.are_known(settings) and not self._members else 0,
             ),
             words=RAFT,

@@ -13,13 +13,13 @@ from pathlib import Path
 
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Command, Heartbeat, Node, ServerSpec
-from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host
+from onethrone.harness.systems.lease import candidate_on_host, work_reports, work_reports_on_host
 from onethrone.harness.systems.toml_system import commands_on_host, images
 from onethrone.harness.systems.toml_system.log import LOG
 from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
 
 CONFIGURATION = "commands.json"
-_PROGRAMS = (candidate_on_host, acts_on_host, commands_on_host)
+_PROGRAMS = (candidate_on_host, work_reports_on_host, commands_on_host)
 _NO_CLIENTS = "a candidate has no clients; aim at store or store-leader, whose clients are the candidates"
 
 
@@ -32,8 +32,8 @@ class CandidateSpec:
         user: The user that runs all commands, where we are root.
         env: Variables for all commands.
         files: The files of the working directory, by path.  They are executable.
-        patterns: The alternatives for `act`, `lead`, `want` and `error`; `acts.pattern_problems` checks one.  Any of
-            the first three keys that is missing keeps the contract's word, unless there is a probe.
+        patterns: The alternatives for `act`, `lead`, `want` and `error`; `work_reports.pattern_problems` checks one.
+            Any of the first three keys that is missing keeps the contract's word, unless there is a probe.
         probe: A command that exits with 0 if this host acts.  It replaces the lines of acts.
         probe_every_s: Seconds from the start of one probe to the start of the next.
         lease_s: The duration of the lease.
@@ -80,13 +80,13 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
             clock="wall",
             takes_wrappers=True,
         ),
-        parser=partial(acts.CandidateLogParser, spec.patterns.get("error", ()), probed=bool(spec.probe)),
+        parser=partial(work_reports.CandidateLogParser, spec.patterns.get("error", ()), probed=bool(spec.probe)),
         files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: partial(_configuration, spec)},
         logs=(LOG,),
         check_log=check_log if spec.log_files else (),
         user="" if spec.container else spec.user,
-        unsupported_faults={"cut-clients": _NO_CLIENTS},
-        unwrap=acts.unwrap,
+        unsupported_faults={"isolate-clients": _NO_CLIENTS},
+        unwrap=work_reports.unwrap,
         heartbeat=Heartbeat(candidate_on_host.HEARTBEATS, candidate_on_host.FLUSH),
     )
 
@@ -107,8 +107,8 @@ def _configuration(spec: CandidateSpec) -> bytes:
 
 
 def _host_patterns(spec: CandidateSpec) -> dict[str, list[str]]:
-    patterns = {} if spec.probe else dict(acts_on_host.WORDS)
-    for kind in ("want", "lead") if spec.probe else acts_on_host.KINDS:
+    patterns = {} if spec.probe else dict(work_reports_on_host.WORDS)
+    for kind in ("want", "lead") if spec.probe else work_reports_on_host.KINDS:
         if spec.patterns.get(kind):
-            patterns[kind] = [acts.for_host(pattern.strip("\n")) for pattern in spec.patterns[kind]]
+            patterns[kind] = [work_reports.for_host(pattern.strip("\n")) for pattern in spec.patterns[kind]]
     return patterns

@@ -15,7 +15,7 @@ daemons that have a session of their own (`nemesis.injector.server.process_tree`
 The reader copies the candidate's lines to `server.log`, except for acts, and logs its own records after PREFIX:
 
     {"started": 4711, "at_ns": 100}                                     a new process
-    {"f": "act", "token": 7, "since_ns": 100, "until_ns": 300}          also `lead` and `want` (`acts_on_host`)
+    {"f": "act", "token": 7, "since_ns": 100, "until_ns": 300}          also `lead` and `want` (`work_reports_on_host`)
     {"exited": 1}                                                       later lines come from what it left behind
     {"probe": 1, "output": "..."}                                       the probe's exit code has changed
     {"f": "ready", "ready": false, "until_ns": 300}                     so has the outcome of `ready`
@@ -50,11 +50,11 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn
 
 if TYPE_CHECKING or __package__:
-    from onethrone.harness.systems.lease import acts_on_host as acts
+    from onethrone.harness.systems.lease import work_reports_on_host as work_reports
     from onethrone.harness.systems.toml_system import commands_on_host as common
 else:
-    import acts_on_host as acts
     import commands_on_host as common
+    import work_reports_on_host as work_reports
 
 HEARTBEATS = "heartbeats"
 """A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
@@ -378,9 +378,9 @@ class Reader:
     def __init__(self, commands: common.Commands) -> None:
         config = commands.config
         self._commands = commands
-        self._contract = acts.Contract(config["patterns"])
-        self._folder = acts.Folder(self._record, config["lease_s"])
-        self._dater = acts.Dater(self._folder, self._record, self._heartbeat)
+        self._contract = work_reports.Contract(config["patterns"])
+        self._folder = work_reports.Folder(self._record, config["lease_s"])
+        self._dater = work_reports.Dater(self._folder, self._record, self._heartbeat)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
         user, within = commands.credentials.get("user"), commands.folder_of_container
         self._sources = [*(FileSource(path, user, within) for path in paths), TerminalSource()]
@@ -452,7 +452,7 @@ class Reader:
             self._started.set()
 
     def _on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
-        text = acts.plain(line.decode("utf-8", "replace"))
+        text = work_reports.plain(line.decode("utf-8", "replace"))
         try:
             tokens = self._contract.match(text)
         except ValueError as error:
@@ -461,12 +461,12 @@ class Reader:
         if list(tokens) != ["act"]:
             self._copy(line)
         for kind, token in tokens.items():
-            self._dater.add(acts.Event(kind, since_ns, until_ns, token, text))
+            self._dater.add(work_reports.Event(kind, since_ns, until_ns, token, text))
 
     def _on_unreadable(self, text: str, error: ValueError) -> None:
         self._unreadable += 1
         if self._unreadable <= UNREADABLE_MAX:
-            self._record(unreadable=str(error), line=text[: acts.QUOTED_MAX])
+            self._record(unreadable=str(error), line=text[: work_reports.QUOTED_MAX])
 
     # ---- the probe ---------------------------------------------------------------------------------------------------
 
@@ -482,7 +482,7 @@ class Reader:
                         text = (output or "") + os.pread(errors.fileno(), common.QUOTED_MAX, 0).decode(errors="replace")
                         self._record(probe=code, output=text.strip()[: common.QUOTED_MAX])
                     if code == 0:
-                        self._on_probed_act((output or "").strip(), since_ns)
+                        self._on_probed_work((output or "").strip(), since_ns)
                     self._write()
             last_code = code
             time.sleep(max(0.01, config["probe_every_s"] - (time.monotonic_ns() - since_ns) / 1e9))
@@ -498,15 +498,15 @@ class Reader:
             was_ready = is_ready
             time.sleep(common.READY_AGAIN_S)
 
-    def _on_probed_act(self, output: str, since_ns: int) -> None:
+    def _on_probed_work(self, output: str, since_ns: int) -> None:
         """Output that is not a number is no token: commands print all sorts of things."""
         try:
-            token = acts.parse_token(output) if acts.is_integer(output) else None
+            token = work_reports.parse_token(output) if work_reports.is_integer(output) else None
         except ValueError as error:
             self._on_unreadable(output, error)
             return
         until_ns = time.monotonic_ns()
-        self._folder.add(acts.Event("act", since_ns, until_ns, token))
+        self._folder.add(work_reports.Event("act", since_ns, until_ns, token))
         self._heartbeat(until_ns)
 
     # ---- output ------------------------------------------------------------------------------------------------------
@@ -535,9 +535,9 @@ class Reader:
         while data:
             data = data[os.write(1, data) :]
 
-    def _heartbeat(self, acted_ns: int) -> None:
-        if acted_ns - self._heartbeat_ns >= acts.HEARTBEAT_NS:
-            self._heartbeat_ns = acted_ns
+    def _heartbeat(self, worked_ns: int) -> None:
+        if worked_ns - self._heartbeat_ns >= work_reports.HEARTBEAT_NS:
+            self._heartbeat_ns = worked_ns
             self._write()  # first the acts themselves
             os.write(self._heartbeats, b"\n")
 

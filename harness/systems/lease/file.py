@@ -33,9 +33,9 @@ from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.interface import Ensemble, Port
-from onethrone.harness.systems.lease import acts, stores
+from onethrone.harness.systems.lease import stores, work_reports
 from onethrone.harness.systems.toml_system import commands_on_host, images, placeholders, programs, schema, sources
-from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, claimed_s
+from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, declared_s
 
 NO_STORE = stores.NONE
 CANDIDATES = 3
@@ -43,8 +43,8 @@ CANDIDATES = 3
 CANDIDATES_MIN = 2
 STORE_COPY = "@store"
 """No copy of a file has this name, since their names are percent-encoded."""
-_SPECIAL_CLAIMS = {"mutual-exclusion": ("always", "strict", "reported"), "takeover": ("reported",)}
-"""The promises that are claimed with other words than "always" and "reported".  `takeover` also takes a bound."""
+_SPECIAL_VALUES = {"mutual-exclusion": ("always", "strict", "reported"), "failover": ("reported",)}
+"""The promises that are claimed with other words than "always" and "reported".  `failover` also takes a bound."""
 
 _OF_THE_STORE = "is for servers, and this file describes candidates; put it into the store's own file"
 _FOR_SERVERS = {
@@ -67,7 +67,7 @@ class LeaseTable(msgspec.Struct, frozen=True):
     tolerance_s: Seconds = 0.0
 
 
-class ActPatterns(msgspec.Struct, frozen=True):
+class LinePatterns(msgspec.Struct, frozen=True):
     """Patterns for an existing log, in place of the words ACT, LEAD and WANT.  Several for one key are alternatives."""
 
     act: Patterns = ()
@@ -117,18 +117,18 @@ class LeaseFile(msgspec.Struct, frozen=True):
     peers: PeersTable = PeersTable()
     events: dict[str, Any] = msgspec.field(default_factory=dict)
     lease: LeaseTable = LeaseTable()
-    patterns: ActPatterns = ActPatterns()
+    patterns: LinePatterns = LinePatterns()
     probe: ProbeTable = ProbeTable()
-    claims: dict[str, Any] = msgspec.field(default_factory=dict)
+    guarantees: dict[str, Any] = msgspec.field(default_factory=dict)
 
     @property
     def store_count(self) -> int:
         return 0 if self.store == NO_STORE else self.stores or 1
 
     @property
-    def takeover_s(self) -> float | None:
-        """The claimed bound of `takeover`, or None."""
-        return claimed_s(self.claims.get("takeover"))
+    def failover_deadline_s(self) -> float | None:
+        """The claimed bound of `failover`, or None."""
+        return declared_s(self.guarantees.get("failover"))
 
 
 def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> LeaseFile:
@@ -149,7 +149,7 @@ def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Va
     )
     if images.image_of(file.programs) and "user" not in document:
         file = msgspec.structs.replace(file, user="")
-    problems += [*_problems(file, document), *_contract_problems(file, document), *_claim_problems(file)]
+    problems += [*_problems(file, document), *_contract_problems(file, document), *_guarantee_problems(file)]
     if isinstance(document.get("store"), str) and (problem := store_problem(file.store)):
         problems.append(Problem("", "store", problem))
     toml.refuse(path, problems)
@@ -176,20 +176,22 @@ def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]
         yield Problem("patterns", "act", "has no effect beside [probe], which finds the acts; remove one")
     for key, alternatives in file.patterns.by_key().items():
         for source in alternatives:
-            yield from (Problem("patterns", key, text) for text in acts.pattern_problems(key, source))
+            yield from (Problem("patterns", key, text) for text in work_reports.pattern_problems(key, source))
 
 
-def _claim_problems(file: LeaseFile) -> Iterator[Problem]:
-    promises = catalog.promises_of(THROUGH_LEASE)
-    for promise, claim in file.claims.items():
-        allowed = _SPECIAL_CLAIMS.get(promise, ("always", "reported"))
-        if promise not in promises:
-            yield Problem("claims", promise, f"candidates make no such promise{toml.did_you_mean(promise, promises)}")
-        elif claim not in allowed and not (promise == "takeover" and 0 < (file.takeover_s or 0) <= 86_400):
-            words = (['a bound such as "20s"'] if promise == "takeover" else []) + [f'"{word}"' for word in allowed]
-            yield Problem("claims", promise, f"needs {' or '.join(words)}, not {toml.describe_value(claim)}")
-    if file.store == NO_STORE and file.claims.get("lease-expiry") == "always":
-        yield Problem("claims", "lease-expiry", "needs a store, from which a candidate can be cut off")
+def _guarantee_problems(file: LeaseFile) -> Iterator[Problem]:
+    guarantees = catalog.guarantees_of(THROUGH_LEASE)
+    for guarantee, value in file.guarantees.items():
+        allowed = _SPECIAL_VALUES.get(guarantee, ("always", "reported"))
+        if guarantee not in guarantees:
+            yield Problem(
+                "guarantees", guarantee, f"candidates make no such promise{toml.did_you_mean(guarantee, guarantees)}"
+            )
+        elif value not in allowed and not (guarantee == "failover" and 0 < (file.failover_deadline_s or 0) <= 86_400):
+            words = (['a bound such as "20s"'] if guarantee == "failover" else []) + [f'"{word}"' for word in allowed]
+            yield Problem("guarantees", guarantee, f"needs {' or '.join(words)}, not {toml.describe_value(value)}")
+    if file.store == NO_STORE and file.guarantees.get("lease-expiry") == "always":
+        yield Problem("guarantees", "lease-expiry", "needs a store, from which a candidate can be cut off")
 
 
 def count_problem(store: str, count: int | None) -> str:

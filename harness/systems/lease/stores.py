@@ -11,7 +11,7 @@ The rules:
 3.  Variables and files for candidates may contain these placeholders: `{endpoints}` and `{urls}` list the servers that
     the candidate uses, `{endpoint}`, `{dns_name}` and `{address}` name the first of them, and `{directory}` is the
     candidate's working directory.  Endpoints have names if the store's servers do.
-4.  The default bound of `takeover` is generous, because it must not accuse a correct candidate.  One lease passes until
+4.  The default bound of `failover` is generous, because it must not accuse a correct candidate.  One lease passes until
     the lock expires.  The others are for a client's exponential back-off after an outage, and the margin is for a
     candidate that restarts on a busy host.
 
@@ -19,7 +19,7 @@ The rules:
 >>> store = create("etcd", Ensemble({"n1": Node("n1", 1, "10.0.0.1")}))
 >>> store.environment(Node("n2", 2), 0)
 {'ONETHRONE_STORE': '10.0.0.1:2379', 'ETCDCTL_ENDPOINTS': 'http://10.0.0.1:2379'}
->>> store.takeover_s(4)
+>>> store.failover_deadline_s(4)
 (22.0, '3 leases + 10 s')
 """
 
@@ -46,7 +46,7 @@ FILES = Path(__file__).with_name("store_files")
 
 _TABLE_FILES = {file.parent.name: file for file in Path(__file__).parents[1].glob("*/as_store.toml")}
 """By the name of a system in Python.  The first line of each is a comment that describes the store."""
-_WITHOUT_STORE = AsStoreTable(lease_s=4.0, takeover_leases=2.0)
+_WITHOUT_STORE = AsStoreTable(lease_s=4.0, failover_leases=2.0)
 """VRRP takes over after four advertisements, which are a second apart."""
 
 
@@ -78,9 +78,9 @@ class Store:
         others = [own for own in (self.system.profile().ports if self.system else ()) if own.number != port]
         return (*others, ServerPort(port)) if port else tuple(others)
 
-    def takeover_s(self, lease_s: float) -> tuple[float, str]:
-        """The default bound of `takeover`, and its formula."""
-        leases, margin_s = self.table.takeover_leases, self.table.takeover_margin_s
+    def failover_deadline_s(self, lease_s: float) -> tuple[float, str]:
+        """The default bound of `failover`, and its formula."""
+        leases, margin_s = self.table.failover_leases, self.table.failover_margin_s
         return leases * lease_s + margin_s, f"{leases:g} leases + {margin_s:g} s"
 
     def uses(self, index: int) -> list[str]:

@@ -29,11 +29,11 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.interface import (
-    BOOT_BOUND_S,
+    BOOT_DEADLINE_S,
     CandidateTraits,
     Ensemble,
+    GuaranteeSpec,
     Profile,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     System,
@@ -56,10 +56,10 @@ from onethrone.harness.systems.toml_system.system import (
     settings_class,
     with_settings,
 )
-from onethrone.nemesis import lease_storm
-from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
+from onethrone.nemesis import lease_generator
+from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 
-FIRST_ACT_S, FIRST_PROBED_ACT_S = 30.0, 90.0
+FIRST_WORK_S, FIRST_PROBED_WORK_S = 30.0, 90.0
 """The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
 
 
@@ -128,17 +128,17 @@ class LeaseSystem:
     def profile(self) -> Profile:
         file, (terms, formula) = self.file, self._terms()
         store = self.store.system.profile() if self.store.system else Profile("", (), Timing(detect_s=terms.duration_s))
-        boot_s = file.boot_s or BOOT_BOUND_S
+        boot_s = file.boot_s or BOOT_DEADLINE_S
         return Profile(
             file.name,
-            (*self._claims(terms, formula), *_store_bounds(store, terms.takeover_s, boot_s)),
+            (*self._guarantees(terms, formula), *_store_deadlines(store, terms.failover_deadline_s, boot_s)),
             Timing(
                 detect_s=terms.duration_s,
                 detection_s=store.timing.silence_s,
                 typical_boot_s=store.timing.typical_boot_s,
-                boot_bound_s=boot_s,
+                boot_deadline_s=boot_s,
                 lookups=longest_lookups([file.lookups, *([store.timing.lookups] if self.store.system else [])]),
-                run_s=lease_storm.default_s(terms.duration_s, file.store_count),
+                run_s=lease_generator.default_s(terms.duration_s, file.store_count),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),
             complete_reports=store.complete_reports,
@@ -155,8 +155,9 @@ class LeaseSystem:
     def _traits(self, terms: LeaseTerms) -> CandidateTraits:
         file = self.file
         return CandidateTraits(
-            first_act_s=file.boot_s or max(FIRST_PROBED_ACT_S if terms.probed else FIRST_ACT_S, 2 * terms.duration_s),
-            prints_acts=not (terms.probed or file.patterns.act),
+            first_work_s=file.boot_s
+            or max(FIRST_PROBED_WORK_S if terms.probed else FIRST_WORK_S, 2 * terms.duration_s),
+            prints_act_lines=not (terms.probed or file.patterns.act),
             libraries={
                 program.pypi.partition("[")[0].lower() or program.name: program.version
                 for program in programs.needed(file.programs.values(), file.start, file.user)
@@ -165,35 +166,37 @@ class LeaseSystem:
         )
 
     def _terms(self) -> tuple[LeaseTerms, str]:
-        """The lease, and how its bound of `takeover` comes about."""
+        """The lease, and how its bound of `failover` comes about."""
         file, lease = self.file, self.file.lease
-        claimed = file.takeover_s
-        takeover_s, formula = (claimed, "as its file claims") if claimed else self.store.takeover_s(self._lease_s)
+        declared_s = file.failover_deadline_s
+        failover_deadline_s, formula = (
+            (declared_s, "as its file claims") if declared_s else self.store.failover_deadline_s(self._lease_s)
+        )
         terms = LeaseTerms(
             self.store.name,
             self._lease_s,
-            takeover_s,
+            failover_deadline_s,
             grace_s=self._lease_s if lease.grace_s is None else lease.grace_s,
             tolerance_s=lease.tolerance_s,
-            strict=file.claims.get("mutual-exclusion") == "strict",
+            strict=file.guarantees.get("mutual-exclusion") == "strict",
             assumed=lease.duration_s is None,
             volatile=self.store.table.volatile,
             probed=bool(file.probe.command),
-            takeover_stated=bool(claimed) and lease.duration_s is None,
+            is_deadline_stated=bool(declared_s) and lease.duration_s is None,
         )
         return terms, formula
 
-    def _claims(self, terms: LeaseTerms, formula: str) -> Iterable[PromiseClaim]:
-        claims = self.file.claims
-        for promise in catalog.promises_of(THROUGH_LEASE):
-            if claims.get(promise, "reported" if catalog.is_opt_in(promise) else "") == "reported":
-                yield PromiseClaim(promise, "reported", why=f"{self.file.name} does not claim it")
-            elif promise == "takeover" and promise not in claims and not self.store.table.expires:
-                yield PromiseClaim(promise, "reported", why=f"a lock in {self.store.name} does not expire")
-            elif promise == "takeover":
-                yield PromiseClaim(promise, "within", terms.takeover_s, formula)
+    def _guarantees(self, terms: LeaseTerms, formula: str) -> Iterable[GuaranteeSpec]:
+        guarantees = self.file.guarantees
+        for guarantee in catalog.guarantees_of(THROUGH_LEASE):
+            if guarantees.get(guarantee, "reported" if catalog.is_opt_in(guarantee) else "") == "reported":
+                yield GuaranteeSpec(guarantee, "reported", why=f"{self.file.name} does not claim it")
+            elif guarantee == "failover" and guarantee not in guarantees and not self.store.table.expires:
+                yield GuaranteeSpec(guarantee, "reported", why=f"a lock in {self.store.name} does not expire")
+            elif guarantee == "failover":
+                yield GuaranteeSpec(guarantee, "within", terms.failover_deadline_s, formula)
             else:
-                yield PromiseClaim(promise)
+                yield GuaranteeSpec(guarantee)
 
     # ---- the servers -------------------------------------------------------------------------------------------------
 
@@ -272,13 +275,15 @@ class LeaseSystem:
         return {key: fill(command, self._values(host)).strip() for key, command in commands.items() if command}
 
 
-def _store_bounds(store: Profile, default_s: float, boot_s: float) -> Iterable[PromiseClaim]:
+def _store_deadlines(store: Profile, default_s: float, boot_s: float) -> Iterable[GuaranteeSpec]:
     """The store's promises about time.  Every history needs their bounds, but they are not judged here.
 
     A run has one bound for booting, `boot_s`, which is the candidates'.  A slower store gets the rest to converge in.
     """
-    claims = {claim.promise: claim for claim in store.claims if claim.bound_s}
-    for promise in (name for name, declared in catalog.promises().items() if declared.bound):
-        claim = claims.get(promise, PromiseClaim(promise, bound_s=default_s))
-        bound_s = claim.bound_s + (max(0.0, store.timing.boot_bound_s - boot_s) if promise == "convergence" else 0.0)
-        yield PromiseClaim(promise, "reported", bound_s, why="the candidates are under test, not their store")
+    guarantees = {spec.guarantee: spec for spec in store.guarantees if spec.deadline_s}
+    for guarantee in (name for name, declared in catalog.guarantees().items() if declared.deadline):
+        spec = guarantees.get(guarantee, GuaranteeSpec(guarantee, deadline_s=default_s))
+        deadline_s = spec.deadline_s + (
+            max(0.0, store.timing.boot_deadline_s - boot_s) if guarantee == "convergence" else 0.0
+        )
+        yield GuaranteeSpec(guarantee, "reported", deadline_s, why="the candidates are under test, not their store")

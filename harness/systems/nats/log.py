@@ -118,7 +118,7 @@ class NatsReader:
 
         `states`: those of a server that is already running.  Its other groups are ignored.
         """
-        self._judged = None if states is None else {state.group for state in states}
+        self._checked_groups = None if states is None else {state.group for state in states}
         self._sids = sids
         self._groups = {str(state.group): _Group(state.role, state.leader, state.epoch) for state in states or ()}
         self._members: dict[str, list[str]] = {}
@@ -132,12 +132,12 @@ class NatsReader:
         elif record.level == "error" and not _CONNECTION_ERROR.match(text):
             yield from self._errors.report(at, without_numbers(text), record.line)
         if raft := RAFT.match(text):
-            if self._judged is None or raft[2] in self._judged:
+            if self._checked_groups is None or raft[2] in self._checked_groups:
                 yield from self._raft(at, *raft.groups())
         elif text == "Starting nats-server":
             self._groups.clear()
             yield ProcessStarted(at)
-        elif self._judged is None:
+        elif self._checked_groups is None:
             yield from self._new_groups(text)
 
     def _new_groups(self, text: str) -> Iterator[GroupCreated]:
@@ -154,7 +154,7 @@ class NatsReader:
             self._groups[name] = _Group()
             yield self._state(at, name, text)
             return
-        if text == "Deleted" and self._judged is not None:
+        if text == "Deleted" and self._checked_groups is not None:
             yield UnreadableLine(f"{name}: {text}", "a stream was deleted or moved during the run")
         group = self._groups.setdefault(name, _Group())
         if _update_votes(group, server, text) or _update_role(group, server, text):

@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from onethrone.harness.systems.extra_options import (
     LOG_IS_PARSED,
-    NOT_IN_BOUNDS,
+    NOT_IN_DEADLINES,
     PLAIN_CLIENTS,
     SET_BY_RUN,
     flag_problems,
@@ -41,7 +41,7 @@ _RESERVED_KEYS = {
     "ping_max": use("ping_max"),
     **dict.fromkeys(("listen", "port"), use("client_port")),
     **dict.fromkeys(("cluster.listen", "cluster.port"), use("peer_port")),
-    **dict.fromkeys(("cluster.ping_*", "cluster.connect_*"), NOT_IN_BOUNDS),
+    **dict.fromkeys(("cluster.ping_*", "cluster.connect_*"), NOT_IN_DEADLINES),
     **dict.fromkeys(("server_name", "host", "net", "store_dir", "accounts", "system*", "gateway"), SET_BY_RUN),
     **dict.fromkeys(
         ("cluster.name", "cluster.host", "cluster.net", "cluster.routes", "cluster.*advertise"), SET_BY_RUN

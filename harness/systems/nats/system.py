@@ -41,9 +41,9 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    GuaranteeSpec,
     Inspection,
     Profile,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     StateFiles,
@@ -66,7 +66,7 @@ ELECTION_S = 9.0
 """Maximum time for which a follower waits for its leader."""
 ELECTION_MIN_S = 4.0
 """Minimum of that time."""
-BOOT_BOUND_S = 120.0
+BOOT_DEADLINE_S = 120.0
 """A server reports on its streams only once it has reached the cluster's leader.  That may take the longest fault of
 a storm, which is a minute, and then three elections."""
 QUORUM_S = 10.0
@@ -105,32 +105,32 @@ class Nats:
 
     def profile(self) -> Profile:
         settings = self._settings
-        claims = [
-            PromiseClaim(
+        guarantees = [
+            GuaranteeSpec(
                 "convergence",
                 "within",
                 3 * ELECTION_S + settings.reconnect_s,
                 f"3 elections of 9 s each + {settings.reconnect_s:g} s until a connection that was cut works again",
             ),
-            PromiseClaim("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
-            PromiseClaim("linearizable"),
-            PromiseClaim(
+            GuaranteeSpec("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
+            GuaranteeSpec("linearizable"),
+            GuaranteeSpec(
                 "leader-history", "reported", why="NATS's log does not say how long the voters' histories are"
             ),
         ]
         if not release.at_least(settings.version, 2, 10):
-            claims.append(
-                PromiseClaim("evidence", "reported", why="voters name the term before the one that they vote in")
+            guarantees.append(
+                GuaranteeSpec("evidence", "reported", why="voters name the term before the one that they vote in")
             )
         return Profile(
             "nats",
-            claims,
+            guarantees,
             Timing(
                 detect_s=ELECTION_S,
                 detection_s=ELECTION_MIN_S,
-                boot_bound_s=BOOT_BOUND_S + settings.reconnect_s,
+                boot_deadline_s=BOOT_DEADLINE_S + settings.reconnect_s,
                 lookups=UNCACHED,
-                run_s=run_length_s(claims, ELECTION_S),
+                run_s=run_length_s(guarantees, ELECTION_S),
             ),
             words=RAFT,
             features=Features(many_leaders=True, one_group={"streams": 1}, survives_power_cut=settings.syncs_always),

@@ -26,15 +26,15 @@ from onethrone.checker.schema import LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, oldest_releases, thresholds
-from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
+from onethrone.harness.systems.extra_options import NOT_IN_DEADLINES, SET_BY_RUN, use
 from onethrone.harness.systems.interface import (
     ClientSpec,
     Command,
     Ensemble,
     EventLines,
+    GuaranteeSpec,
     Port,
     Profile,
-    PromiseClaim,
     ServerPort,
     ServerSpec,
     StateFiles,
@@ -76,7 +76,7 @@ _THRESHOLDS = {
 }
 _RESERVED = {
     **{option: use(setting) for option, setting in _TIMEOUTS.items()},
-    **dict.fromkeys(("connectionTimeout", "bindRetryTime"), NOT_IN_BOUNDS),
+    **dict.fromkeys(("connectionTimeout", "bindRetryTime"), NOT_IN_DEADLINES),
     **dict.fromkeys(("autoTick*", "bindAddress", "journalFile", "fullDumpFile"), SET_BY_RUN),
 }
 
@@ -139,27 +139,27 @@ class PySyncObj:
         settings = self._settings
         timeout_s = settings.raft_max_timeout_s
         timing = {name: getattr(settings, name) for name in settings.__struct_fields__ if name.endswith("_s")}
-        claims = (
-            PromiseClaim(
+        guarantees = (
+            GuaranteeSpec(
                 "convergence",
                 "within",
                 5 * timeout_s + settings.connection_retry_s + 1,
                 "5 * raft_max_timeout_s + connection_retry_s + 1 s",
             ),
-            PromiseClaim("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
-            PromiseClaim("evidence", "reported", why="the library does not name the voters of a leader"),
-            PromiseClaim("leader-history", "reported", why="the library does not name the voters of a leader"),
+            GuaranteeSpec("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
+            GuaranteeSpec("evidence", "reported", why="the library does not name the voters of a leader"),
+            GuaranteeSpec("leader-history", "reported", why="the library does not name the voters of a leader"),
         )
         timing |= extra_options.recorded(settings)
         return Profile(
             "pysyncobj",
-            claims,
+            guarantees,
             Timing(
                 detect_s=timeout_s,
                 detection_s=settings.raft_min_timeout_s,
                 restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
                 lookups=self._lookups(),
-                run_s=run_length_s(claims, timeout_s),
+                run_s=run_length_s(guarantees, timeout_s),
                 snapshot_writes=settings.log_compaction_min_entries if thresholds.are_known(settings) else 0,
             ),
             words=RAFT,

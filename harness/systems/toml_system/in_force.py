@@ -28,6 +28,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
+from onethrone import _old_files, _old_names
 from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
@@ -64,18 +65,18 @@ class Answer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     eligible: bool = True
     has_data: bool = True
     decides: bool = False
-    deciders: _Sentences = ()
+    coordinators: _Sentences = ()
     shard: _Sentence = ""
     unformed: bool = False
     releases: dict[_Sentence, _Sentence] = msgspec.field(default_factory=dict)
-    no_bounds: _Sentence = ""
+    no_deadlines: _Sentence = ""
     no_clients: _Sentence = ""
     no_restart: _Sentence = ""
     notes: _Sentences = ()
 
 
 class FailedAnswer(Answer, frozen=True):
-    """Stands for the answer of a host on which the command has failed.  `no_bounds` says how."""
+    """Stands for the answer of a host on which the command has failed.  `no_deadlines` says how."""
 
 
 Run = Callable[[Script], str]
@@ -83,25 +84,29 @@ Run = Callable[[Script], str]
 
 
 def ask(file: SystemFile, hosts: Mapping[str, Run], env: Mapping[str, str] | None = None) -> dict[str, Answer]:
-    """The answer of each host, by its name.  One that fails says so in `no_bounds`.  Raises UnavailableProgram."""
+    """The answer of each host, by its name.  One that fails says so in `no_deadlines`.  Raises UnavailableProgram."""
     files = {name: one.read_bytes() if isinstance(one, Path) else one.encode() for name, one in file.files.items()}
     needed = programs.used_by(file.programs, file.start, [file.in_force.command]).values()
+    env = dict(env or {})
+    env |= {old: env[new] for old, new in _old_names.ENVIRONMENT_VARIABLES.items() if new in env}
     script = Script(
         file.in_force.command,
         files | {name: read() for name, read in HELPER.items()},
         [program for program in needed if not program.image],
-        {**(env or {})},
+        env,
     )
 
     def answer(name: str) -> Answer:
         try:
-            return msgspec.json.decode(hosts[name](script), type=Answer)
+            printed = _old_files.upgrade_saved(hosts[name](script).encode(), "[in_force]")
+            return msgspec.json.decode(printed, type=Answer)
         except HostError as error:
-            return FailedAnswer(
-                no_bounds=f"the settings of {name} could not be read ({error.problem.removeprefix(f'{error.host}: ')})"
-            )
+            problem = error.problem.removeprefix(f"{error.host}: ")
+            return FailedAnswer(no_deadlines=f"the settings of {name} could not be read ({problem})")
         except (msgspec.DecodeError, RecursionError) as error:
-            return FailedAnswer(no_bounds=f"the command under [in_force] printed no valid answer on {name} ({error})")
+            return FailedAnswer(
+                no_deadlines=f"the command under [in_force] printed no valid answer on {name} ({error})"
+            )
 
     return dict(zip(hosts, signals.thread_map(answer, hosts), strict=True))
 
@@ -112,31 +117,33 @@ def combined(
     """What the answers say together.  `aliases` has the further names and addresses of each host that may decide."""
     every = answers.values()
     failed = [one for one in every if isinstance(one, FailedAnswer)]
-    no_bounds = next((one.no_bounds for one in (*failed, *every) if one.no_bounds), "")
+    no_deadlines = next((one.no_deadlines for one in (*failed, *every) if one.no_deadlines), "")
     try:
         settings = _settings(file, answers)
     except UsageError as error:
-        settings, no_bounds = {}, no_bounds or str(error.message)
+        settings, no_deadlines = {}, no_deadlines or str(error.message)
     voters = sum(one.votes for one in every if one.voters)
     if (configured := max((one.voters for one in every), default=0)) != voters:
-        no_bounds = no_bounds or f"its configuration has {plural(configured, 'voter')}, and {voters} of them were found"
-    named = {name for one in every for name in one.deciders}
-    deciders = [name for name, one in answers.items() if one.decides]
-    deciders += [name for name, own in (aliases or {}).items() if named & {name, *own}]
+        no_deadlines = (
+            no_deadlines or f"its configuration has {plural(configured, 'voter')}, and {voters} of them were found"
+        )
+    named = {name for one in every for name in one.coordinators}
+    coordinators = [name for name, one in answers.items() if one.decides]
+    coordinators += [name for name, own in (aliases or {}).items() if named & {name, *own}]
     notes = [warning for one in every for warning in oldest_releases.warnings(file.oldest_releases, one.releases)]
     notes += [note for one in every for note in one.notes]
     return AssumedTable(
         settings=settings,
-        no_bounds=printable(no_bounds),
+        no_deadlines=printable(no_deadlines),
         unreadable=bool(failed),
-        no_clients=printable(no_bounds or next((one.no_clients for one in every if one.no_clients), "")),
+        no_clients=printable(no_deadlines or next((one.no_clients for one in every if one.no_clients), "")),
         no_restart=printable(next((one.no_restart for one in every if one.no_restart), "")),
         ports=tuple(sorted({port for one in every for port in one.ports})) or file.ports,
         client_ports={name: one.client_port for name, one in answers.items() if one.client_port},
         names={name: tuple(map(printable, one.names)) for name, one in answers.items() if one.names},
         ineligible=tuple(name for name, one in answers.items() if not one.eligible),
         without_data=tuple(name for name, one in answers.items() if not one.has_data),
-        deciders=tuple(dict.fromkeys(deciders)),
+        coordinators=tuple(dict.fromkeys(coordinators)),
         unformed=any(one.unformed for one in every),
         notes=tuple(dict.fromkeys(map(printable, notes))),
     )
@@ -210,7 +217,7 @@ def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> Assum
     if len(groups := shards(answers)) > 1:
         problems.append(f"these servers are of {len(groups)} shards, so list only one, such as {join_names(groups[0])}")
     problems += ["its servers are no cluster yet"] if assumed.unformed else []
-    if problem := next(filter(None, [assumed.no_bounds, *problems]), ""):
+    if problem := next(filter(None, [assumed.no_deadlines, *problems]), ""):
         remedy = (
             "Or copy the system file (`onethrone system init --from NAME`), remove [in_force], and fill in [settings]."
         )

@@ -93,7 +93,7 @@ class PatternLogParser:
         stored: The patterns for what a server left on its disk.
         has_ready: Whether the file has a `ready` command.
         started: Whether the server was already running before the first line.
-        claims: The promises that the file claims.
+        guarantees: The promises that the file claims.
     """
 
     path = LOG
@@ -108,7 +108,7 @@ class PatternLogParser:
         *,
         has_ready: bool = False,
         started: bool = False,
-        claims: Collection[str] = (),
+        guarantees: Collection[str] = (),
     ) -> None:
         self._host = host
         self.names = names
@@ -119,7 +119,7 @@ class PatternLogParser:
         """The updates in the latest line, even if they changed nothing."""
         self._held = has_ready
         """Whether this process counts as started only at the event `ready`."""
-        self._claims = claims
+        self._guarantees = guarantees
         self._visibility = Visibility(
             epochs=any(
                 key in ("leads", "no_leader", "epoch") and "epoch" in pattern.fields
@@ -266,7 +266,7 @@ class PatternLogParser:
         report = self._state.report or self._initial
         if report is None:
             return
-        report = self._with_accepted_epoch(self._doubt_unknown_leader(report))
+        report = self._with_accepted_epoch(self._distrust_unknown_leader(report))
         for vote in self._state.take_votes(all_named=self._all_named):
             if isinstance(vote, str):
                 yield from self._unknown_candidate(vote)
@@ -277,7 +277,7 @@ class PatternLogParser:
             self._last = report
             yield from self._report(replace(report, at=at))
 
-    def _doubt_unknown_leader(self, report: StateReport) -> StateReport:
+    def _distrust_unknown_leader(self, report: StateReport) -> StateReport:
         """Mark a state as `assumed` if the name of its leader may mean "nobody" (rule 6)."""
         if report.role != "FOLLOWING" or report.leader is None:
             return report
@@ -288,7 +288,7 @@ class PatternLogParser:
     def _with_accepted_epoch(self, report: StateReport) -> StateReport:
         """Add the epoch that the disk, or the server's next process, will be compared with."""
         epoch = report.epoch if self.stored.has("epoch") else None
-        if "epochs" in self._claims:
+        if "epochs" in self._guarantees:
             epoch = self._state.highest_epoch
         return report if epoch is None else replace(report, extra={**report.extra, "accepted_epoch": epoch})
 
@@ -314,5 +314,5 @@ class PatternLogParser:
                 yield from self._unknown_candidate(vote)
 
     def _unknown_candidate(self, name: str) -> Iterator[UnreadableLine]:
-        if "votes" in self._claims:
+        if "votes" in self._guarantees:
             yield UnreadableLine(name, f"it votes for {name!r}, which is the name of no server; see `aliases`")

@@ -140,8 +140,8 @@ class FileLogFormat:
             file.epoch_word, file.leader_word, file.follower_word, f"looking for a {file.leader_word}"
         )
         epochs = (source for key in ("leads", "no_leader", "epoch") for source in self.sources.get(key, ()))
-        claimed = not file.claims or "unique-leader" in file.claims
-        self.has_epochs = claimed and any(patterns.captures(source, "epoch") for source in epochs)
+        is_enforced = not file.guarantees or "unique-leader" in file.guarantees
+        self.has_epochs = is_enforced and any(patterns.captures(source, "epoch") for source in epochs)
 
     def pattern_set(self, keys: Iterable[str], identity: str | None = None) -> PatternSet:
         """The patterns of these keys for one server.  Without an `identity`, a placeholder matches any word."""
@@ -219,7 +219,7 @@ class PatternReader:
         self._notes = log_format.pattern_set([*_NOTE_KEYS, *_MARK_KEYS, *patterns.SYMPTOM_FIELDS], identity)
         self._members = log_format.pattern_set(["names"], identity)
         self._has_groups = "group" in log_format.sources
-        self._reports_votes = "votes" in log_format.file.claims and not self._has_groups
+        self._reports_votes = "votes" in log_format.file.guarantees and not self._has_groups
         self._errors = ErrorLimiter()
         self._version = ""
         """The release of the next start, if a banner has named it."""

@@ -2,7 +2,8 @@
 
 The rules:
 
-1.  The tables `[files]`, `[programs]` and `[claims]` are checked in the modules `sources`, `programs` and `claims`.
+1.  The tables `[files]`, `[programs]` and `[guarantees]` are checked in the modules `sources`, `programs` and
+   `guarantees`.
 2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
 4.  `log_format = "NAME"` adds the patterns of `catalog/NAME/log.toml`, after the file's own.
@@ -33,7 +34,7 @@ from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
 from onethrone.harness.systems.toml_system import (
-    claims,
+    guarantees,
     images,
     membership,
     patterns,
@@ -102,11 +103,11 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         programs=programs.decode(system.programs, path, problems),
         services=services.decode(system.services, problems),
         events=decode_events(system.events, problems),
-        claims={synonyms.resolve(name, catalog.promises()): claim for name, claim in system.claims.items()},
+        guarantees={synonyms.resolve(name, catalog.guarantees()): value for name, value in system.guarantees.items()},
     )
     if images.image_of(system.programs) and "user" not in document:
         system = msgspec.structs.replace(system, user="")
-    problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
+    problems += [*_problems(system, document), *_pattern_problems(system, document), *guarantees.problems(system)]
     toml.refuse(path, problems)
     return system
 

@@ -10,7 +10,7 @@ The model.  A service is one command, of which `count` copies run, each on a hos
     peers = { format = "{host}=http://{host}:2380" }
 
     [replication]
-    deciders = ["etcd"]
+    coordinators = ["etcd"]
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.schema import Replication
+from onethrone.checker.replication import Replication
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.toml_system import images
@@ -29,7 +29,7 @@ from onethrone.harness.systems.toml_system.placeholders import BUILT_IN
 from onethrone.harness.systems.toml_system.tables import ServiceTable, SystemFile
 
 EVERY_SERVER = "servers"
-"""Among `deciders`: a decider runs beside each server."""
+"""Among `coordinators`: a decider runs beside each server."""
 
 _NAME = re.compile(r"[a-z]{2,30}")
 _HOST = re.compile(r"\w[\w.-]*", re.ASCII)
@@ -63,9 +63,9 @@ def problems(file: SystemFile) -> Iterator[Problem]:
     if file.replication is not None:
         yield from toml.out_of_range(file.replication, "replication")
         known = [*file.services, EVERY_SERVER]
-        for name in () if file.compose else _words(file.replication.deciders):
+        for name in () if file.compose else _words(file.replication.coordinators):
             if name not in known:
-                yield Problem("replication", "deciders", f"needs some of {', '.join(known)}, not {name!r}")
+                yield Problem("replication", "coordinators", f"needs some of {', '.join(known)}, not {name!r}")
 
 
 def copies(name: str, table: ServiceTable) -> list[str]:
@@ -102,8 +102,10 @@ def replication_of(file: SystemFile, hosts: Collection[str], *, attached: bool) 
         return None
     groups = {name: [] if attached else copies(name, table) for name, table in file.services.items()}
     groups[EVERY_SERVER] = list(hosts)
-    deciders = tuple(one for name in _words(file.replication.deciders) for one in groups.get(name, [name]))
-    return msgspec.structs.replace(file.replication, deciders=deciders, ineligible=_words(file.replication.ineligible))
+    coordinators = tuple(one for name in _words(file.replication.coordinators) for one in groups.get(name, [name]))
+    return msgspec.structs.replace(
+        file.replication, coordinators=coordinators, ineligible=_words(file.replication.ineligible)
+    )
 
 
 def _words(texts: Collection[str]) -> tuple[str, ...]:

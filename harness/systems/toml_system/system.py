@@ -12,7 +12,7 @@ from typing import Annotated, Any, Protocol, TypeVar
 
 import msgspec
 
-from onethrone.checker.schema import Replication
+from onethrone.checker.replication import Replication
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
@@ -43,9 +43,9 @@ from onethrone.harness.systems.services import service
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.toml_system import (
-    claims,
     clients_on_host,
     commands_on_host,
+    guarantees,
     images,
     in_force,
     programs,
@@ -69,8 +69,8 @@ from onethrone.harness.systems.toml_system.tables import (
     SystemFile,
 )
 from onethrone.harness.workloads.interface import Application
-from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
+from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
+from onethrone.nemesis.faults import FAULT_TYPES
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"
@@ -205,9 +205,9 @@ class TomlSystem:
         """Whether a server's state is polled."""
         return bool(self._file.poll.command)
 
-    def claim_needs(self) -> dict[str, str]:
-        """See `claims.needs`."""
-        return claims.needs(self._file)
+    def guarantee_needs(self) -> dict[str, str]:
+        """See `guarantees.needs`."""
+        return guarantees.needs(self._file)
 
     def unstated(self) -> dict[str, str]:
         """The optional keys that the file lacks, each with what runs miss without it."""
@@ -231,15 +231,15 @@ class TomlSystem:
         ports = [ServerPort(port) for port in file.ports]
         if file.clients is not None:
             ports.append(ServerPort(file.clients.port, peers=False))
-        recovery_s = claims.claim_of(file, "convergence").bound_s or 0.0
+        recovery_s = guarantees.spec_of(file, "convergence").deadline_s or 0.0
         run_s = max(RUN_S, round(3 * (recovery_s + file.detect_s)))  # room for a storm and two recovery phases
         return Profile(
             file.name,
-            claims.claims_of(file),
+            guarantees.specs_of(file),
             Timing(
                 detect_s=file.detect_s,
                 detection_s=file.detection_s,
-                boot_bound_s=file.boot_s,
+                boot_deadline_s=file.boot_s,
                 run_s=run_s,
                 lookups=file.lookups,
                 snapshot_writes=file.snapshot_writes,
@@ -247,7 +247,7 @@ class TomlSystem:
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             known_limits=file.known_limits,
             replication=self._replication(),
-            limits=claims.limits_of(file),
+            limits=guarantees.limits_of(file),
             services=() if self._attached else list(self._services()),
             settings=settings,
             ports=tuple(ports),
@@ -255,8 +255,8 @@ class TomlSystem:
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             clients=self._clients(),
             features=Features(
-                strict_epochs=file.claims.get("unique-leader") == "strict",
-                durable_epochs=file.claims.get("unique-leader") == "durable",
+                strict_epochs=file.guarantees.get("unique-leader") == "strict",
+                durable_epochs=file.guarantees.get("unique-leader") == "durable",
                 survives_power_cut=file.survives_power_cut,
             ),
             assumptions=self._assumed.notes,
@@ -269,8 +269,10 @@ class TomlSystem:
         if own is None or self._file.assumed is None:
             return own
         ineligible = tuple(dict.fromkeys([*own.ineligible, *self._hosts_of(self._assumed.ineligible)]))
-        deciders = self._assumed.deciders if self._attached and self._file.in_force.command else own.deciders
-        return msgspec.structs.replace(own, ineligible=ineligible, deciders=deciders)
+        coordinators = (
+            self._assumed.coordinators if self._attached and self._file.in_force.command else own.coordinators
+        )
+        return msgspec.structs.replace(own, ineligible=ineligible, coordinators=coordinators)
 
     def _services(self) -> Iterator[ServerSpec]:
         """Each copy of each of `[services]`.  Their placeholders are those of server 1, unless they have their own."""
@@ -417,7 +419,7 @@ class TomlSystem:
             self._pattern_set("stored", file.stored.by_key(), host),
             has_ready=bool(file.ready),
             started=self._attached,
-            claims=file.claims,
+            guarantees=file.guarantees,
         )
 
     def _pattern_set(self, table: str, sources: Mapping[str, Patterns], host: str) -> PatternSet:
@@ -445,11 +447,15 @@ class TomlSystem:
         file = self._file
         reasons = {} if file.skew_clock else {"clock": NO_CLOCK}
         if self._assumed.no_restart:
-            reasons |= {name: self._assumed.no_restart for name, kind in KINDS.items() if kind.effect == "down"}
+            reasons |= {
+                name: self._assumed.no_restart
+                for name, fault_type in FAULT_TYPES.items()
+                if fault_type.effect == "down"
+            }
         if (self.polls or file.ready or file.after_start) if has_container else file.user == "root":
             how = "in its container" if has_container else "as root"
             why = f"its commands run {how}, so their connections look like those of its clients"
-            reasons |= dict.fromkeys(("cut-clients", *TO_CLIENTS), why)
+            reasons |= dict.fromkeys(("isolate-clients", *TO_CLIENTS), why)
         return reasons
 
     def _configuration(self, host: str) -> dict[str, Any]:

@@ -12,7 +12,7 @@ leads = 'became leader of term (?P<epoch>\\d+)'
 follows = '(?P<leader>\\w+) leads term (?P<epoch>\\d+)'
 no_leader = 'election begins'
 
-[claims]
+[guarantees]
 unique-leader = "always"
 convergence = "10s"
 """
@@ -25,10 +25,11 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.schema import KnownLimit, LookupTimes, Replication
+from onethrone.checker.replication import Replication
+from onethrone.checker.schema import KnownLimit, LookupTimes
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
-from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
+from onethrone.harness.systems.interface import BOOT_DEADLINE_S, DesignedExit, Port
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.toml_system import patterns
@@ -215,11 +216,11 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     """The usual duration of a lease."""
     shortest_lease_s: Annotated[int, Meta(ge=1, le=3600)] = 1
     """`--speedup` does not make the lease of a `--candidate` shorter than this."""
-    takeover_leases: Annotated[float, Meta(ge=1, le=100)] = 3.0
-    takeover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
-    """The default bound of `takeover` is `takeover_leases` leases and this margin."""
+    failover_leases: Annotated[float, Meta(ge=1, le=100)] = 3.0
+    failover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
+    """The default bound of `failover` is `failover_leases` leases and this margin."""
     expires: bool = True
-    """False if the lock of a holder that is cut off never expires.  `takeover` is then judged only if it is claimed."""
+    """False if the lock of a holder that is cut off never expires.  `failover` is then judged only if it is claimed."""
     volatile: bool = False
     """True if it forgets its locks when a server restarts."""
 
@@ -241,7 +242,7 @@ class AssumedTable(msgspec.Struct, frozen=True):
 
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The settings of the built-in system that match the members' own, such as their timeouts."""
-    no_bounds: str = ""
+    no_deadlines: str = ""
     """Why the bounds are unknown, if they are."""
     unreadable: bool = False
     """Whether that is because reading the settings has failed."""
@@ -256,7 +257,7 @@ class AssumedTable(msgspec.Struct, frozen=True):
     client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
     status_ports: dict[str, Port] = msgspec.field(default_factory=dict)
     """By member, the port for clients, and the one at which it shows its state."""
-    deciders: Texts = ()
+    coordinators: Texts = ()
     """The services that decide the failover of the members, if these do not vote."""
     names: dict[str, Texts] = msgspec.field(default_factory=dict)
     """By member, what its peers call it."""
@@ -317,7 +318,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Seconds until the servers notice that their leader is gone."""
     detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
     """The shortest silence that may cause an election.  Default: half of `detect_s`."""
-    boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
+    boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_DEADLINE_S
     """Maximum seconds from a server's start until it is up."""
     lookups: LookupTimes = LookupTimes()
     """How long a server waits for a silent resolver, and remembers answers."""
@@ -362,7 +363,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The `ServiceTable` of each service, by name."""
     replication: Replication | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
-    claims: dict[str, Any] = msgspec.field(default_factory=dict)
+    guarantees: dict[str, Any] = msgspec.field(default_factory=dict)
 
     @property
     def thresholds(self) -> dict[str, Threshold]:
@@ -386,13 +387,13 @@ class SystemFile(msgspec.Struct, frozen=True):
         """The patterns of these keys, from both tables."""
         return [source for table in (self.patterns, self.poll) for key in keys for source in getattr(table, key)]
 
-    def bound_s(self, promise: str) -> float | None:
+    def deadline_s(self, guarantee: str) -> float | None:
         """The claimed bound of a promise in seconds, or None if it is not claimed with one."""
-        return claimed_s(self.claims.get(promise))
+        return declared_s(self.guarantees.get(guarantee))
 
 
-def claimed_s(claim: Any) -> float | None:
-    """The seconds in a value of `[claims]`, or None if it is no bound."""
-    if isinstance(claim, str):
-        return durations.seconds(claim)
-    return float(claim) if type(claim) in (int, float) and 0 < claim < 1e9 else None
+def declared_s(value: Any) -> float | None:
+    """The seconds in a value of `[guarantees]`, or None if it is no bound."""
+    if isinstance(value, str):
+        return durations.seconds(value)
+    return float(value) if type(value) in (int, float) and 0 < value < 1e9 else None

@@ -23,7 +23,7 @@ from msgspec import Meta
 
 from onethrone.harness.systems.extra_options import (
     LOG_IS_PARSED,
-    NOT_IN_BOUNDS,
+    NOT_IN_DEADLINES,
     SET_BY_RUN,
     flag_problems,
     option_problems,
@@ -81,9 +81,9 @@ _RESERVED_KEYS = {
     **dict.fromkeys(("server.*", "group.*", "weight.*", "peerType"), "describe the ensemble under [ensemble] instead"),
     **dict.fromkeys(("dataDir", "dataLogDir", "clientPortAddress", "dynamicConfigFile", "electionAlg"), SET_BY_RUN),
     **dict.fromkeys(
-        ("cnxTimeout", "quorumCnxnTimeoutMs", "fastleader.*", "connectToLearnerMasterLimit"), NOT_IN_BOUNDS
+        ("cnxTimeout", "quorumCnxnTimeoutMs", "fastleader.*", "connectToLearnerMasterLimit"), NOT_IN_DEADLINES
     ),
-    **dict.fromkeys(("leaderConnectDelayDuringRetryMs", "observer.*Ms", "oraclePath"), NOT_IN_BOUNDS),
+    **dict.fromkeys(("leaderConnectDelayDuringRetryMs", "observer.*Ms", "oraclePath"), NOT_IN_DEADLINES),
 }
 _RESERVED_FLAGS = {
     **{f"Dzookeeper.{key}": why for key, why in _RESERVED_KEYS.items()},

@@ -10,9 +10,9 @@ from msgspec import Meta
 from onethrone.harness.systems.interface import (
     ClientSpec,
     Ensemble,
+    GuaranteeSpec,
     Node,
     Port,
-    PromiseClaim,
     ServerPort,
     SystemSettings,
 )
@@ -73,18 +73,18 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
         """By then every follower has done so; half a second is for a busy host."""
         return self.detection_s + 0.5
 
-    def bounds(self) -> tuple[PromiseClaim, PromiseClaim]:
+    def deadlines(self) -> tuple[GuaranteeSpec, GuaranteeSpec]:
         """The bounds of `convergence` and `stepping-down`; the modules of these promises in `checker` say why."""
         ticks = 3 * self.init_limit + self.sync_limit
         step_ticks = max(self.init_limit, self.sync_limit) + 2
         return (
-            PromiseClaim(
+            GuaranteeSpec(
                 "convergence",
                 "within",
                 (ticks * self.tick_ms + self.max_notification_interval_ms + 1000) / 1000,
                 "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s",
             ),
-            PromiseClaim(
+            GuaranteeSpec(
                 "stepping-down",
                 "within",
                 (step_ticks * self.tick_ms + 1000) / 1000,

@@ -19,10 +19,10 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    GuaranteeSpec,
     Inspection,
     Profile,
     Program,
-    PromiseClaim,
     ServerSpec,
     Timing,
     run_length_s,
@@ -45,7 +45,7 @@ from onethrone.harness.systems.zookeeper.release import (
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.harness.workloads.interface import Connect
 
-BOOT_BOUND_S = 60.0
+BOOT_DEADLINE_S = 60.0
 """A JVM boots for up to ten seconds, and several times as long where the servers share a busy machine."""
 
 SNAPSHOT_WRITES = 501
@@ -106,18 +106,18 @@ class ZooKeeper:
         return Profile(
             "zookeeper",
             (
-                *self._settings.bounds(),
-                PromiseClaim("linearizable"),
-                PromiseClaim(
+                *self._settings.deadlines(),
+                GuaranteeSpec("linearizable"),
+                GuaranteeSpec(
                     "evidence", "reported", why="ZooKeeper's log does not say which epoch a follower acknowledged with"
                 ),
             ),
             Timing(
                 detect_s=self._settings.detect_s,
                 detection_s=self._settings.detection_s,
-                boot_bound_s=BOOT_BOUND_S,
+                boot_deadline_s=BOOT_DEADLINE_S,
                 lookups=LookupTimes(),  # the defaults are those of the JVM
-                run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
+                run_s=run_length_s(self._settings.deadlines(), self._settings.detect_s),
                 snapshot_writes=SNAPSHOT_WRITES,
             ),
             words=ZAB,

@@ -57,7 +57,7 @@ def _observe(writes: UnsyncedWrites, call: Call) -> None:
     if name in ("fsync", "fdatasync"):
         writes.sync(_descriptor(call, args[0]))
     elif name == "sync_file_range" and args[3] & _RANGE_WRITE:
-        writes.sync(_descriptor(call, args[0]), doubt="sync_file_range counts as a sync of all of it")
+        writes.sync(_descriptor(call, args[0]), uncertainty="sync_file_range counts as a sync of all of it")
     elif name in ("sync", "syncfs"):
         writes.sync_all()
     elif name == "msync" and args[2] & _MS_SYNC:

@@ -53,12 +53,12 @@ _JVM_WAKE_UP = 62
 
 
 class Tracer:
-    """Restarts the calls in `traps`.  `on_doubt` gets the reason, and whether the doubt lasts."""
+    """Restarts the calls in `traps`.  `on_uncertainty` gets the reason, and whether the doubt lasts."""
 
-    def __init__(self, traps: Mapping[str, seccomp.Condition], on_doubt: Callable[[str, bool], None]) -> None:
+    def __init__(self, traps: Mapping[str, seccomp.Condition], on_uncertainty: Callable[[str, bool], None]) -> None:
         import ctypes  # a host that traps no calls may lack it
 
-        self._traps, self._on_doubt = traps, on_doubt
+        self._traps, self._on_uncertainty = traps, on_uncertainty
         self._libc, self._errno = ctypes.CDLL(None, use_errno=True), ctypes.get_errno
         self._libc.ptrace.argtypes = [ctypes.c_long] * 4
         self._registers = (ctypes.c_long * _REGISTERS)()
@@ -81,7 +81,7 @@ class Tracer:
                         break
         except OSError as error:
             if seccomp.still_waits(call):
-                self._on_doubt("the server cannot be traced (%s)" % error.strerror, True)
+                self._on_uncertainty("the server cannot be traced (%s)" % error.strerror, True)
 
     def _attach(self, thread: int) -> bool:
         """False if the thread is ours already, or gone.  Raises OSError."""
@@ -134,7 +134,7 @@ class Tracer:
                 self._ptrace(_POKE_USER, thread, -_ERESTARTNOINTR, address=8 * _RESULT)
         elif error == errno.EINTR and thread not in self._woken and _ignores(thread, number):
             self._woken.add(thread)
-            self._on_doubt("signal %d, which the server ignores, woke it because it is traced" % number, False)
+            self._on_uncertainty("signal %d, which the server ignores, woke it because it is traced" % number, False)
 
     def _ptrace(self, request: int, thread: int, data: int = 0, address: int = 0) -> None:
         if self._libc.ptrace(request, thread, address, data) < 0:

@@ -27,13 +27,13 @@ class Snapshot(NamedTuple):
     size: int
     start: int
     blocks: dict[int, bytes]
-    doubt: str = ""
+    uncertainty: str = ""
     """Why putting it back may leave unsynced data; empty if it cannot."""
 
     @classmethod
-    def unknown(cls, doubt: str) -> Snapshot:
+    def unknown(cls, uncertainty: str) -> Snapshot:
         """Putting this back changes nothing."""
-        return cls(sys.maxsize, sys.maxsize, {}, doubt)
+        return cls(sys.maxsize, sys.maxsize, {}, uncertainty)
 
     @property
     def is_whole(self) -> bool:
@@ -68,7 +68,7 @@ class Snapshot(NamedTuple):
             return Snapshot.unknown("it was truncated, and not synced since")
         page_start = size - size % PAGE_BYTES
         blocks = {offset: block[: page_start - offset] for offset, block in self.blocks.items() if offset < page_start}
-        shortened = Snapshot(page_start, 0, blocks, self.doubt if size else "")
+        shortened = Snapshot(page_start, 0, blocks, self.uncertainty if size else "")
         if size == page_start:
             return shortened
         return shortened.next_range(descriptor, page_start, page_start + PAGE_BYTES)

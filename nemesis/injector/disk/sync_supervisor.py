@@ -28,7 +28,7 @@ A request and its answer are one JSON object each, with the same `id`:
     {"do": "power-off", "within_s": 3}                  {}                      the held syncs wait for the kill
     {"do": "lose"}                                      `UnsyncedWrites.lose`, or {"error": "why not"}
 
-Unasked, the supervisor sends {"doubt": "why", "lasts": false, "at": 812.3} if it may cause an EINTR after all.
+Unasked, the supervisor sends {"uncertainty": "why", "lasts": false, "at": 812.3} if it may cause an EINTR after all.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ class Supervisor:
 
     def __init__(self, control: socket.socket, door: socket.socket, spares: socket.socket) -> None:
         self._traps = dict(TRAPS)
-        self._tracer = restarts.Tracer(self._traps, self._report_doubt)
+        self._tracer = restarts.Tracer(self._traps, self._report_uncertainty)
         self._writes: UnsyncedWrites | None = None
         self.requests: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
             "begin": self._begin,
@@ -216,7 +216,7 @@ class Supervisor:
         if not descriptors:
             sys.exit("the server's syncs cannot be trapped: %s" % text.decode())
         if not restarts.IS_POSSIBLE:
-            self._report_doubt("calls can be restarted only on x86-64", lasts=True)
+            self._report_uncertainty("calls can be restarted only on x86-64", lasts=True)
         if self._writes is not None:  # or a cut could undo what we did to its folder between two starts
             self._writes.restart()
         self._listeners[descriptors[0]] = seccomp.Listener(descriptors[0])
@@ -225,8 +225,8 @@ class Supervisor:
             socket.send_fds(self._spares, [b"."], descriptors)
             self._door.sendto(b".", address)
 
-    def _report_doubt(self, why: str, lasts: bool) -> None:
-        message = {"doubt": why, "lasts": lasts, "at": time.monotonic()}
+    def _report_uncertainty(self, why: str, lasts: bool) -> None:
+        message = {"uncertainty": why, "lasts": lasts, "at": time.monotonic()}
         with contextlib.suppress(OSError):  # the injector is gone, or has enough of them to read
             self._control.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
 

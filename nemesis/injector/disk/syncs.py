@@ -31,7 +31,7 @@ from onethrone.nemesis.injector.errors import Refused
 
 ANSWER_S = 10.0
 """Maximum seconds for the supervisor to answer a request."""
-DOUBT_S = 1.0
+UNCERTAINTY_S = 1.0
 """Maximum seconds from an EINTR that we caused to an exit that we take the blame for."""
 _EINTR = re.compile(r"EINTR|interrupted|(errno|os error)\W{0,3}4\b", re.IGNORECASE)
 
@@ -55,7 +55,7 @@ class Syncs:
         self._door = "onethrone-syncs-" + os.urandom(8).hex()
         self._ids = itertools.count()
         self._answers: dict[int, dict[str, Any]] = {}
-        self._doubts: dict[bool, dict[str, Any]] = {}
+        self._uncertainties: dict[bool, dict[str, Any]] = {}
         """The supervisor's latest doubt that lasts, and its latest other one."""
         self._control, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._spares, spares = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -116,8 +116,8 @@ class Syncs:
             message = json.loads(self._control.recv(MESSAGE_BYTES))
         except BlockingIOError:
             return False
-        if "doubt" in message:
-            self._doubts[message["lasts"]] = message
+        if "uncertainty" in message:
+            self._uncertainties[message["lasts"]] = message
         else:
             self._answers[message.pop("id")] = message
         return True
@@ -127,10 +127,12 @@ class Syncs:
         with contextlib.suppress(OSError, ValueError):
             while self._receive():
                 pass
-        doubts, self._doubts = self._doubts, {}
-        for lasts, doubt in doubts.items():
-            if any(map(_EINTR.search, last_lines)) or (not lasts and time.monotonic() - doubt["at"] < DOUBT_S):
-                return str(doubt["doubt"])
+        uncertainties, self._uncertainties = self._uncertainties, {}
+        for lasts, uncertainty in uncertainties.items():
+            if any(map(_EINTR.search, last_lines)) or (
+                not lasts and time.monotonic() - uncertainty["at"] < UNCERTAINTY_S
+            ):
+                return str(uncertainty["uncertainty"])
         return ""
 
     def close(self) -> None:

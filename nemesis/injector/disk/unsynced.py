@@ -196,7 +196,7 @@ class UnsyncedWrites:
         for file in self._files.values():
             file.truncation = None
 
-    def sync(self, path: str, part: tuple[int, int] | None = None, doubt: str = "") -> None:
+    def sync(self, path: str, part: tuple[int, int] | None = None, uncertainty: str = "") -> None:
         """The server syncs this folder, this file, or the `part` of it between two offsets."""
         self.commit()
         file = self._file(path)
@@ -210,7 +210,7 @@ class UnsyncedWrites:
                 with file.copies.spending():
                     self._store(file, file.snapshot.next_range(file.descriptor, *part))
                 return
-        self._copy(file, doubt)
+        self._copy(file, uncertainty)
 
     def sync_all(self) -> None:
         """All that is in the data directory counts as synced."""
@@ -332,7 +332,7 @@ class UnsyncedWrites:
 
     def _kept(self, state: _Checkpoint) -> dict[str, str]:
         since = max(self._all_synced_at - COARSE_S, time.time() - WRITEBACK_S)
-        kept = {name: own.doubt for name, (file, own) in state.files.items() if file.status.st_mtime > since}
+        kept = {name: own.uncertainty for name, (file, own) in state.files.items() if file.status.st_mtime > since}
         if self._kept_rename and time.time() - self._kept_rename[0] < COMMIT_S:
             kept[self._kept_rename[1]] = "its rename cannot be undone"
         return {name: kept[name] for name in sorted(filter(kept.get, kept))[:NAMED_MAX]}
@@ -346,7 +346,7 @@ class UnsyncedWrites:
 
     # ---- snapshots ----
 
-    def _copy(self, file: _File, doubt: str = "") -> None:
+    def _copy(self, file: _File, uncertainty: str = "") -> None:
         status, snapshot = file.status, None
         file.clean_mtime_ns, file.writeback_at = status.st_mtime_ns, time.monotonic() + WRITEBACK_S
         self._apply_truncation(file)
@@ -360,14 +360,16 @@ class UnsyncedWrites:
             with file.tails.spending():
                 snapshot = file.snapshot.next_tail(file.descriptor)
         snapshot = snapshot or Snapshot(status.st_size, status.st_size, {})
-        self._store(file, snapshot._replace(doubt=doubt if snapshot.is_whole else TOO_COSTLY))
+        self._store(file, snapshot._replace(uncertainty=uncertainty if snapshot.is_whole else TOO_COSTLY))
 
     def _catch_up(self, file: _File) -> None:
         # Even if its modification time is the same: a write to a mapping may not change that.
         if time.monotonic() >= min(file.writeback_at, file.flushed_at):
             self._copy(file)
-        elif not file.snapshot.is_whole and (file.clean_mtime_ns is not None or file.snapshot.doubt != TOO_COSTLY):
-            self._copy(file, file.snapshot.doubt)
+        elif not file.snapshot.is_whole and (
+            file.clean_mtime_ns is not None or file.snapshot.uncertainty != TOO_COSTLY
+        ):
+            self._copy(file, file.snapshot.uncertainty)
 
     def _room(self, file: _File) -> int:
         """The maximum number of blocks in its next snapshot."""
@@ -413,8 +415,8 @@ class UnsyncedWrites:
             with self._listings.spending():
                 first = self._survey()
                 for file, snapshot in first.files.values():
-                    if not snapshot.is_whole and snapshot.doubt != TOO_COSTLY:
-                        self._copy(file, file.snapshot.doubt)
+                    if not snapshot.is_whole and snapshot.uncertainty != TOO_COSTLY:
+                        self._copy(file, file.snapshot.uncertainty)
                 second = self._survey()
             # Other threads still run, so one listing may show no single instant.
             if not _moved(first, second) and second.files.keys() == files_in(second.listing).keys():

@@ -202,23 +202,23 @@ class Line:
         return True
 
     def _accept(self, device: str, frame: bytes, arrived: float) -> None:
-        impairment, measurement, draw = self._impairment, self._measurement, self._random
+        impairment, measurement, generate = self._impairment, self._measurement, self._random
         if impairment.only_data and not has_data(frame[_IP_AT:]):
             self._send(device, frame)
             return
         measurement.packets += 1
-        if draw.random() < impairment.damaged:
+        if generate.random() < impairment.damaged:
             measurement.damaged += 1
             if frame[1]:  # several segments, which get their checksums later; the receiver would drop a bad one
                 return
-            frame = with_bit_flipped(with_checksum(frame), draw)
-        if not impairment.delay_s or draw.random() < impairment.overtaking:
+            frame = with_bit_flipped(with_checksum(frame), generate)
+        if not impairment.delay_s or generate.random() < impairment.overtaking:
             measurement.overtook += bool(self._waiting)
             self._send(device, frame)
         elif self._waiting_bytes + len(frame) > HELD_MAX_BYTES:
             measurement.lost += 1
         else:
-            due = arrived + impairment.delay_s + draw.uniform(-impairment.jitter_s, impairment.jitter_s)
+            due = arrived + impairment.delay_s + generate.uniform(-impairment.jitter_s, impairment.jitter_s)
             heapq.heappush(self._waiting, _Packet(due, measurement.packets, arrived, device, frame))
             self._waiting_bytes += len(frame)
 
@@ -305,9 +305,9 @@ def with_checksum(frame: bytes) -> bytes:
     return bytes(_ETHERNET_AT) + frame[_ETHERNET_AT:at] + checksum.to_bytes(2, "big") + frame[at + 2 :]
 
 
-def with_bit_flipped(frame: bytes, draw: random.Random) -> bytes:
+def with_bit_flipped(frame: bytes, generate: random.Random) -> bytes:
     """The frame with one wrong bit after the IP header.  The line has to read that header to send it."""
     damaged = bytearray(frame)
     header_bytes = frame[_IP_AT] % 16 * 4 if frame[_IP_AT] >> 4 == 4 else 40
-    damaged[draw.randrange(min(_IP_AT + header_bytes, len(frame) - 1), len(frame))] ^= 1 << draw.randrange(8)
+    damaged[generate.randrange(min(_IP_AT + header_bytes, len(frame) - 1), len(frame))] ^= 1 << generate.randrange(8)
     return bytes(damaged)

@@ -206,7 +206,7 @@ def control_path(ssh_connection: str) -> ControlPath | None:
         return None
 
 
-class ClientCut(NamedTuple):
+class ClientIsolation(NamedTuple):
     """Ports that nobody reaches, not even through loopback, except from some addresses and for one local user."""
 
     ports: list[int]
@@ -221,7 +221,7 @@ class NetFault(NamedTuple):
     isolate: bool = False
     cut: bool = True  # False in the half of a flap in which the links work
     port: int = 0  # if set, only packets to or from this port
-    clients: ClientCut | None = None
+    clients: ClientIsolation | None = None
     line: delay_line.Line | None = None  # if set, the packets to the links and of the clients go there instead
 
     def following(self, book: dict[str, str]) -> NetFault:
@@ -449,13 +449,13 @@ def _line_rules(fault_id: str, fault: NetFault, line: delay_line.Line) -> list[R
     return rules
 
 
-def _client_traffic(cut: ClientCut, on_loopback: bool) -> list[str]:
+def _client_traffic(isolation: ClientIsolation, on_loopback: bool) -> list[str]:
     """What the server sends to its clients.  Where a user is spared, on loopback it is what they send instead."""
     if not on_loopback:
-        return [match for chain, match, _ in _remote_client_matches(cut) if chain == "output"]
-    if cut.spared_uid is None:
-        return ["tcp sport " + _set(cut.ports)]
-    return ["tcp dport %s meta skuid != %d" % (_set(cut.ports), cut.spared_uid)]
+        return [match for chain, match, _ in _remote_client_matches(isolation) if chain == "output"]
+    if isolation.spared_uid is None:
+        return ["tcp sport " + _set(isolation.ports)]
+    return ["tcp dport %s meta skuid != %d" % (_set(isolation.ports), isolation.spared_uid)]
 
 
 def _queues(faults: Iterable[NetFault]) -> list[tuple[str, str]]:
@@ -521,28 +521,28 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
     return matches
 
 
-def _client_matches(cut: ClientCut) -> list[tuple[str, str, str]]:
+def _client_matches(isolation: ClientIsolation) -> list[tuple[str, str, str]]:
     """On loopback a new connection is reset, or sshd would complete it long after its client has given up.
 
     Only a packet that is being sent has a user.  So where one is spared, loopback loses requests, not responses.
     """
-    ports = _set(cut.ports)
+    ports = _set(isolation.ports)
     requests = "%s tcp dport %s" % (_LOOPBACK, ports)
-    if cut.spared_uid is not None:
-        requests += " meta skuid != %d" % cut.spared_uid
+    if isolation.spared_uid is not None:
+        requests += " meta skuid != %d" % isolation.spared_uid
     matches = [("output", requests + " tcp flags & syn != 0", "reset"), ("output", requests, "drop")]
-    if cut.spared_uid is None:
+    if isolation.spared_uid is None:
         matches.append(("output", "%s tcp sport %s tcp flags & rst == 0" % (_LOOPBACK, ports), "drop"))
-    return matches + _remote_client_matches(cut)
+    return matches + _remote_client_matches(isolation)
 
 
-def _remote_client_matches(cut: ClientCut) -> list[tuple[str, str, str]]:
+def _remote_client_matches(isolation: ClientIsolation) -> list[tuple[str, str, str]]:
     matches = []
     for family, version in (("ip", 4), ("ip6", 6)):
-        spared = ", ".join(address for address in cut.spared_addresses if (":" in address) == (version == 6))
+        spared = ", ".join(address for address in isolation.spared_addresses if (":" in address) == (version == 6))
         for chain, remote, local in (("input", "saddr", "dport"), ("output", "daddr", "sport")):
             others = "%s %s != { %s }" % (family, remote, spared) if spared else "%s version %d" % (family, version)
-            matches.append((chain, "%s tcp %s %s" % (others, local, _set(cut.ports)), "drop"))
+            matches.append((chain, "%s tcp %s %s" % (others, local, _set(isolation.ports)), "drop"))
     return matches
 
 
@@ -610,7 +610,7 @@ def check_port(port: object) -> int:
     return port
 
 
-def check_clients(clients: object) -> ClientCut:
+def check_clients(clients: object) -> ClientIsolation:
     """The `clients` of a request.  Raises Refused."""
     if not isinstance(clients, dict) or not isinstance(clients.get("ports"), list):
         raise Refused('"clients" has to be an object with a list of "ports"')
@@ -621,4 +621,4 @@ def check_clients(clients: object) -> ClientCut:
         uid = pwd.getpwnam(clients["user"]).pw_uid if clients.get("user") else None
     except (ValueError, TypeError, KeyError) as error:
         raise Refused("clients: %s" % error) from None
-    return ClientCut([check_port(port) for port in clients["ports"]], addresses, uid)
+    return ClientIsolation([check_port(port) for port in clients["ports"]], addresses, uid)

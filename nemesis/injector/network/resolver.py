@@ -39,7 +39,7 @@ ADDRESS, PORT = "127.0.0.11", 53
 PROBE_ADDRESS = "127.0.0.12"
 FOLDER = "/run/onethrone-dns"
 DOMAIN = "lab.internal"
-RECORDS, FAULT, MET = "records", ".fault", ".met"
+RECORDS, FAULT, AFFECTED = "records", ".fault", ".met"
 ERROR = "error"
 """The file in `FOLDER` that holds the traceback of the resolver's latest failure."""
 
@@ -245,8 +245,8 @@ class Resolver:
 
 def _count(zone: Zone, name: str) -> None:
     for path in zone.faults_of(name):
-        met = read(path + MET)
-        write(path + MET, {**met, name: met.get(name, 0) + 1})
+        affected = read(path + AFFECTED)
+        write(path + AFFECTED, {**affected, name: affected.get(name, 0) + 1})
 
 
 def main(addresses_json: str, report_descriptor: str, ready_message: str) -> NoReturn:

@@ -36,13 +36,13 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     cause = cause or [line for line in lines if not _SAYS_NOTHING.match(line)][-1:]
     quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
     ending, status = "\n".join([*cause, *lines[-MATCHED_LINES:]]), code if code >= 0 else 128 - code
-    kinds = {
-        kind
+    fault_types = {
+        fault_type
         for design in definition.get("exits", [])
         if design.get("status") in (None, status) and (design.get("line") or "") in ending
-        for kind in design["faults"]
+        for fault_type in design["faults"]
     }
-    fields = {"last_lines": [line[:QUOTED_CHARS] for line in quoted], "permitted_by": sorted(kinds)}
+    fields = {"last_lines": [line[:QUOTED_CHARS] for line in quoted], "permitted_by": sorted(fault_types)}
     return {name: value for name, value in fields.items() if value}
 
 

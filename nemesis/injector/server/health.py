@@ -89,10 +89,10 @@ class Health:
 
     def _record(self, passed: bool) -> None:
         now, rules, before = time.monotonic(), self._rules, self._status
-        is_excused = before == "starting" and now - self._started_at < rules["start_period_s"]
+        in_start_period = before == "starting" and now - self._started_at < rules["start_period_s"]
         if passed:
             self._status, self._failures, self._has_passed = "healthy", 0, True
-        elif not is_excused and now - self._counted_at >= rules["interval_s"]:
+        elif not in_start_period and now - self._counted_at >= rules["interval_s"]:
             self._failures, self._counted_at = self._failures + 1, now
             self._status = "unhealthy" if self._failures >= rules["retries"] else before
         if self._status != before or not (self._has_passed or before == "unhealthy"):

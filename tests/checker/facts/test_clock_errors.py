@@ -16,14 +16,14 @@ import pytest
 
 from onethrone.checker.facts.loading import load
 from onethrone.checker.history import Op
-from onethrone.checker.verdict import Verdict, judge
+from onethrone.checker.verdict import Verdict, check_table
 from onethrone.harness.simulator.run import simulate
 from tests.checker.clock_errors import NANOSECOND_S, SECOND, assert_spans, nemesis, report, split
 from tests.checker.comparison import verdict_labels
-from tests.checker.story import Story, cut
+from tests.checker.history_builder import HistoryBuilder, partition
 
 
-def at_its_bounds(seed: int) -> list[Op]:
+def at_its_deadlines(seed: int) -> list[Op]:
     """A simulated run without its clients, with bounds that its servers keep by a millisecond."""
     run = simulate(seed)
     stats = {result.name: result.stats for result in run.verdict.results}
@@ -47,31 +47,31 @@ def blurred(ops: Iterable[Op], random: Random) -> list[Op]:
 
 
 def verdict_on(ops: list[Op]) -> Verdict:
-    return judge(load(ops), Path("none"))
+    return check_table(load(ops), Path("none"))
 
 
 @pytest.mark.parametrize("seed", [0, 19, 52])
 @pytest.mark.slow
-def test_servers_that_only_just_keep_their_bounds_are_not_accused_whatever_the_errors(seed: int) -> None:
-    ops = at_its_bounds(seed)
+def test_servers_that_only_just_meet_their_deadlines_are_not_blamed_whatever_the_errors(seed: int) -> None:
+    ops = at_its_deadlines(seed)
     for trial in range(4):
         assert not verdict_on(blurred(ops, Random(30 * seed + trial))).violations, trial
 
 
 @pytest.mark.parametrize(
-    ("arrives_at", "error_s", "faults", "accused"),
+    ("arrives_at", "error_s", "faults", "is_reported"),
     [(12, 1, ["f1"], False), (12, 1, None, False), (12, 1, ["f0"], True), (12, 1 - NANOSECOND_S, None, True),
      (8.5, 1, None, True)],
 )  # fmt: skip
 def test_a_heal_that_is_sorted_before_its_fault_may_still_have_ended_it(
-    arrives_at: float, error_s: float, faults: list[str] | None, accused: bool, tmp_path: Path
+    arrives_at: float, error_s: float, faults: list[str] | None, is_reported: bool, tmp_path: Path
 ) -> None:
-    story = split()
-    nemesis(story, "start", 9, cut("n1 n2 n3", "n4 n5"), fault="f1", type="invoke")
-    healed = story.add("n1", "info", "healed", {"faults": faults}, at=arrives_at, time_error=round(error_s * SECOND))
+    builder = split()
+    nemesis(builder, "start", 9, partition("n1 n2 n3", "n4 n5"), fault="f1", type="invoke")
+    healed = builder.add("n1", "info", "healed", {"faults": faults}, at=arrives_at, time_error=round(error_s * SECOND))
     healed.time = 8 * SECOND
-    story.ops[0].value["bounds"] = {"convergence_s": 5}
-    assert ("convergence" in story.check(tmp_path).broken) is accused
+    builder.ops[0].value["bounds"] = {"convergence_s": 5}
+    assert ("convergence" in builder.check(tmp_path).violated) is is_reported
 
 
 @pytest.mark.parametrize(
@@ -85,83 +85,83 @@ def test_a_heal_that_is_sorted_before_its_fault_may_still_have_ended_it(
     ],
 )
 def test_a_later_report_may_have_ended_a_span(event: str, window_s: int, leader_s: int, tmp_path: Path) -> None:
-    story = split()
-    report(story, event, 21, 3)
-    assert_spans(story, tmp_path, window_s, leader_s)
+    builder = split()
+    report(builder, event, 21, 3)
+    assert_spans(builder, tmp_path, window_s, leader_s)
 
 
-@pytest.mark.parametrize(("error_s", "verdict"), [(0.5, "unknown"), (0.5 - NANOSECOND_S, "invalid")])
+@pytest.mark.parametrize(("error_s", "verdict"), [(0.5, "inconclusive"), (0.5 - NANOSECOND_S, "failed")])
 def test_a_leader_whose_restart_is_sorted_ahead_of_its_kill_is_not_taken_to_boot(
     error_s: float, verdict: str, tmp_path: Path
 ) -> None:
-    story = Story(3)
-    report(story, "n3 ESTABLISHED", 1.5, error_s)
-    story.fault("f1", "kill", [{"down": ["n3"]}], begin=1.75, end=2)
+    builder = HistoryBuilder(3)
+    report(builder, "n3 ESTABLISHED", 1.5, error_s)
+    builder.fault("f1", "kill", [{"down": ["n3"]}], begin=1.75, end=2)
     for host in ("n1", "n2"):
-        story.follow(host, "n3", 1, at=2.5)
-    story.end(at=10)
-    assert verdict_labels(story.check(tmp_path))["convergence"] == verdict
+        builder.follow(host, "n3", 1, at=2.5)
+    builder.end(at=10)
+    assert verdict_labels(builder.check(tmp_path))["convergence"] == verdict
 
 
 @pytest.mark.parametrize(("kind", "since"), [("votes", 1.02), ("epoch_acks", 1.02), ("newleader_acks", 1.04)])
 @pytest.mark.parametrize(
     ("how", "shown", "after_s", "verdict"),
     [
-        *[(how, None, 1 - NANOSECOND_S, "unknown") for how in ("signal", "power")],
-        *[(how, None, 1, "invalid") for how in ("signal", "power")],
-        *[(how, None, 0.5, "invalid") for how in ("exit", None)],
-        *[("signal", shown, 0.5, "invalid") for shown in ([3], [])],
+        *[(how, None, 1 - NANOSECOND_S, "inconclusive") for how in ("signal", "power")],
+        *[(how, None, 1, "failed") for how in ("signal", "power")],
+        *[(how, None, 0.5, "failed") for how in ("exit", None)],
+        *[("signal", shown, 0.5, "failed") for shown in ([3], [])],
     ],
 )
 def test_a_killed_leader_had_a_second_to_show_its_evidence(
     *, kind: str, since: float, how: str | None, shown: Any, after_s: float, verdict: str, tmp_path: Path
 ) -> None:
-    story = Story(3)
-    story.lead("n3", 1, 1, **{kind: shown})
-    story.add("n3", "info", "stopped", {"how": how}, at=since + after_s + 2)
-    for op in story.ops[-3:]:
+    builder = HistoryBuilder(3)
+    builder.lead("n3", 1, 1, **{kind: shown})
+    builder.add("n3", "info", "stopped", {"how": how}, at=since + after_s + 2)
+    for op in builder.ops[-3:]:
         op.time_error = SECOND  # the errors of the state and of the stop both count for the leader
-    story.end(at=9)
-    assert verdict_labels(story.check(tmp_path))["evidence"] == verdict
+    builder.end(at=9)
+    assert verdict_labels(builder.check(tmp_path))["evidence"] == verdict
 
 
 @pytest.mark.parametrize(
-    ("paused", "resumed", "verdict"), [(2.03, None, "unknown"), (2.04, None, "invalid"), (1.04, 3, "invalid")]
+    ("paused", "resumed", "verdict"), [(2.03, None, "inconclusive"), (2.04, None, "failed"), (1.04, 3, "failed")]
 )
 @pytest.mark.parametrize("effect", ["paused", "cpu"])
 def test_a_leader_that_is_paused_until_it_is_killed_had_no_time(
     effect: str, paused: float, resumed: int | None, verdict: str, tmp_path: Path
 ) -> None:
-    story = Story(3)
-    story.lead("n3", 1, 1, newleader_acks=None)
-    story.fault("f1", "pause", [{effect: ["n3"]}], begin=paused, end=resumed)
-    story.stopped("n3", at=5)
-    story.end(at=9)
-    assert verdict_labels(story.check(tmp_path))["evidence"] == verdict
+    builder = HistoryBuilder(3)
+    builder.lead("n3", 1, 1, newleader_acks=None)
+    builder.fault("f1", "pause", [{effect: ["n3"]}], begin=paused, end=resumed)
+    builder.stopped("n3", at=5)
+    builder.end(at=9)
+    assert verdict_labels(builder.check(tmp_path))["evidence"] == verdict
 
 
 def test_no_span_goes_on_after_the_end_of_the_run(tmp_path: Path) -> None:
-    story = split()
-    story.drop("fault", 20)
-    report(story, "n6 LOOKING", 199, 5)
-    story.entries[-1][2].time = 204 * SECOND
-    assert_spans(story, tmp_path, 190, 190)
+    builder = split()
+    builder.drop("fault", 20)
+    report(builder, "n6 LOOKING", 199, 5)
+    builder.entries[-1][2].time = 204 * SECOND
+    assert_spans(builder, tmp_path, 190, 190)
 
 
 def test_a_recovery_does_not_end_a_starvation_that_was_reported_after_it(tmp_path: Path) -> None:
-    story = split()
+    builder = split()
     for host in ("n1", "n5"):
-        report(story, f"{host} starved", 7)
-        report(story, f"{host} recovered", 9, 0.5)
-        report(story, f"{host} starved", 9.1, 0.5)
-        story.entries[-1][2].time -= SECOND // 5
-        report(story, f"{host} recovered", 18)
-    assert_spans(story, tmp_path, 2, 2)
+        report(builder, f"{host} starved", 7)
+        report(builder, f"{host} recovered", 9, 0.5)
+        report(builder, f"{host} starved", 9.1, 0.5)
+        builder.entries[-1][2].time -= SECOND // 5
+        report(builder, f"{host} recovered", 18)
+    assert_spans(builder, tmp_path, 2, 2)
 
 
-def test_an_end_that_is_dated_too_early_excuses_nobody(tmp_path: Path) -> None:
-    story = split()
-    story.drop("fault", 20)
-    report(story, "n6 LOOKING", 50, 1)
-    story.ops[-1].time = SECOND
-    assert_spans(story, tmp_path, 39, 39)
+def test_an_end_that_is_dated_too_early_explains_nothing(tmp_path: Path) -> None:
+    builder = split()
+    builder.drop("fault", 20)
+    report(builder, "n6 LOOKING", 50, 1)
+    builder.ops[-1].time = SECOND
+    assert_spans(builder, tmp_path, 39, 39)

@@ -9,27 +9,27 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker.long_story import EVERYONE, answer, judged, led
-from tests.checker.primary_story import PrimaryStory
-from tests.checker.story import Story, cut
+from tests.checker.history_builder import HistoryBuilder, partition
+from tests.checker.long_histories import EVERYONE, answer, checked, led
+from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 BUSY, MILDLY_BUSY, THREE_SPIN, FIVE_SPIN = (0.1, 0.9), (0.01, 0.1), (2 / 3, 1 / 3), (0.4, 0.6)
 """The shares of the time that a server runs and waits.  The last two are for spinning servers on two idle cores."""
 
 
-def outage(length_s: float) -> Story:
+def outage(length_s: float) -> HistoryBuilder:
     """All three servers are without a leader for this long, from 3 s on."""
-    story = led()
+    builder = led()
     for host in EVERYONE:
-        story.state(host, at=3)
-    story.elect("n3", epoch=2, at=2.95 + length_s)
-    return story
+        builder.state(host, at=3)
+    builder.elect("n3", epoch=2, at=2.95 + length_s)
+    return builder
 
 
 @pytest.mark.parametrize(
     ("length_s", "until_s", "shares", "expected"),
     [
-        (3.1, 99, BUSY, "valid"),
+        (3.1, 99, BUSY, "passed"),
         (3.5, 3, BUSY, "no-leader"),  # the machine was busy only before the outage
         (3.5, 99, BUSY, "starved"),
         (4.5, 99, MILDLY_BUSY, "starved"),  # each of three servers waits a tenth of the time
@@ -44,24 +44,24 @@ def outage(length_s: float) -> Story:
 def test_a_missed_deadline_is_inconclusive_as_far_as_the_waits_explain_it(
     length_s: float, until_s: float, shares: tuple[float, float], expected: str, tmp_path: Path
 ) -> None:
-    story = outage(length_s)
-    story.wait_for_cpu("n1 n2 n3", 0, until_s, *shares)
-    assert answer(judged(story, tmp_path)) == expected
+    builder = outage(length_s)
+    builder.wait_for_cpu("n1 n2 n3", 0, until_s, *shares)
+    assert answer(checked(builder, tmp_path)) == expected
 
 
 @pytest.mark.parametrize(("gap_ns", "expected"), [(20_000, "starved"), (150_000_000, "no-leader")])
 def test_a_stall_goes_on_across_the_small_gaps_between_reports(gap_ns: int, expected: str, tmp_path: Path) -> None:
-    story, span_ns = outage(7), 200_000_000
+    builder, span_ns = outage(7), 200_000_000
     value = {"span_ns": span_ns, "ran_ns": 20_000_000, "waited_ns": 180_000_000}  # alone, too short for a stall
     for number in range(1, 9):
-        story.add("n3", "info", "cpu-wait", value, at=3 + number * (span_ns + gap_ns) / 1e9)
-    assert answer(judged(story, tmp_path)) == expected
+        builder.add("n3", "info", "cpu-wait", value, at=3 + number * (span_ns + gap_ns) / 1e9)
+    assert answer(checked(builder, tmp_path)) == expected
 
 
 def test_the_reason_says_who_waited_for_how_long_and_what_to_do(tmp_path: Path) -> None:
-    story = outage(4)
-    story.wait_for_cpu("n1 n3", 3, 5)
-    (reason,) = judged(story, tmp_path).unknown
+    builder = outage(4)
+    builder.wait_for_cpu("n1 n3", 3, 5)
+    (reason,) = checked(builder, tmp_path).inconclusive
     assert reason.message.endswith(
         "(bound 3.2 s), but n1 and n3 waited for a CPU for up to 1.8 s of that time; "
         "run it again on a less busy machine, or with fewer servers or longer timeouts"
@@ -69,38 +69,40 @@ def test_the_reason_says_who_waited_for_how_long_and_what_to_do(tmp_path: Path) 
 
 
 def test_the_first_election_of_cold_servers_may_be_late_too(tmp_path: Path) -> None:
-    story = Story(3)
-    story.elect("n3", epoch=1, at=4)
-    story.create(1, at=5)
-    story.wait_for_cpu("n1 n2 n3", 0, 3.5)
-    assert answer(judged(story, tmp_path, epoch=1)) == "starved"
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=4)
+    builder.create(1, at=5)
+    builder.wait_for_cpu("n1 n2 n3", 0, 3.5)
+    assert answer(checked(builder, tmp_path, epoch=1)) == "starved"
 
 
 def test_a_server_outside_the_majority_explains_nothing(tmp_path: Path) -> None:
-    story = led()
-    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2, end=20)
-    story.state("n2", at=3)
-    story.wait_for_cpu("n1", 2, 20)
-    story.elect("n3", epoch=2, at=7, voters="n2 n3")
-    story.follow("n1", "n3", 2, at=20.5)
-    assert answer(judged(story, tmp_path)) == "no-leader"
+    builder = led()
+    builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=2, end=20)
+    builder.state("n2", at=3)
+    builder.wait_for_cpu("n1", 2, 20)
+    builder.elect("n3", epoch=2, at=7, voters="n2 n3")
+    builder.follow("n1", "n3", 2, at=20.5)
+    assert answer(checked(builder, tmp_path)) == "no-leader"
 
 
 def test_two_leaders_in_one_epoch_fail_the_run_on_a_busy_machine(tmp_path: Path) -> None:
-    story = led()
-    story.lead("n2", epoch=1, at=3)
-    story.wait_for_cpu("n1 n2 n3", 0, 99)
-    assert "two-leaders" in [violation.code for violation in judged(story, tmp_path).violations]
+    builder = led()
+    builder.lead("n2", epoch=1, at=3)
+    builder.wait_for_cpu("n1 n2 n3", 0, 99)
+    assert "two-leaders" in [violation.code for violation in checked(builder, tmp_path).violations]
 
 
-@pytest.mark.parametrize(("host", "status"), [("n2", "unknown"), ("d1", "unknown"), ("lb", "invalid")])
+@pytest.mark.parametrize(("host", "status"), [("n2", "inconclusive"), ("d1", "inconclusive"), ("lb", "failed")])
 def test_a_failover_depends_on_the_coordinators_but_not_on_an_unused_service(
     host: str, status: str, tmp_path: Path
 ) -> None:
-    story = PrimaryStory(run={"ensemble": {"lb": {"sid": 20, "role": "service", "name": "lb", "used_by": []}}})
-    story.kill("n1", 10, 40)
-    story.promote("n2", 23)
-    story.streams("n1", "n2", 41)
-    story.wait_for_cpu(host, 12, 18)
-    results = story.finish().check(tmp_path).results
+    builder = PrimaryHistoryBuilder(
+        run={"ensemble": {"lb": {"sid": 20, "role": "service", "name": "lb", "used_by": []}}}
+    )
+    builder.kill("n1", 10, 40)
+    builder.promote("n2", 23)
+    builder.streams("n1", "n2", 41)
+    builder.wait_for_cpu(host, 12, 18)
+    results = builder.finish().check(tmp_path).results
     assert next(result.status for result in results if result.name == "convergence") == status

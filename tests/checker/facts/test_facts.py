@@ -16,9 +16,9 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.schema import InvalidValue
-from tests.checker.story import SETTINGS, cut
+from tests.checker.history_builder import SETTINGS, partition
 
-ISOLATE_N1 = cut("n1", "n2 n3")
+ISOLATE_N1 = partition("n1", "n2 n3")
 
 
 class Model:
@@ -123,11 +123,11 @@ def test_the_answer_to_a_stop_says_what_is_known(type: Any, after: str | None) -
 def test_a_toggle_of_a_flap_keeps_sure_what_both_states_share() -> None:
     model = Model()
     model.fault("ok", "start", ISOLATE_N1)
-    model.fault("invoke", "change", cut("n1", "n2", "n3"))
+    model.fault("invoke", "change", partition("n1", "n2", "n3"))
     assert ("drops", "n1", "n2") in model.effects("sure")
     assert ("drops", "n2", "n3") not in model.effects("sure")
     assert ("drops", "n2", "n3") in model.effects("may")
-    model.fault("ok", "change", cut("n1", "n2", "n3"))
+    model.fault("ok", "change", partition("n1", "n2", "n3"))
     assert model.majority is None
     model.fault("ok", "change", [])
     assert model.majority == "n1 n2 n3"
@@ -166,7 +166,7 @@ def test_overlapping_faults_hold_each_on_its_own() -> None:
         ([{"degraded": {"n2": ["n3"]}}], None),
         ([{"degraded": {"n1": ["n3"]}}, *ISOLATE_N1], "n2 n3"),
         ([{"degraded": {"n2": {"n3": 30}}}], None),
-        (cut("n1", "n2", "n3"), None),
+        (partition("n1", "n2", "n3"), None),
         ([{"gremlins": ["n1"]}], None),  # nobody knows what they do
         ([], "n1 n2 n3"),
         (None, None),
@@ -230,7 +230,7 @@ def test_a_late_state_report_does_not_raise_the_dead() -> None:
     assert model.majority == "n1 n3"
 
 
-def test_a_host_that_healed_itself_is_no_longer_surely_cut() -> None:
+def test_a_host_that_healed_itself_is_no_longer_certainly_partitioned() -> None:
     model = Model()
     model.fault("ok", "start", ISOLATE_N1)
     model("n1", "info", "healed", {"faults": ["f1"]})
@@ -251,7 +251,7 @@ def test_observers_need_no_leader_and_hinder_nobody() -> None:
 def test_hierarchical_quorums_decide_who_is_a_majority() -> None:
     groups = {"kind": "hierarchical", "groups": {"a": [1, 2, 3], "b": [4, 5, 6], "c": [7, 8, 9]}}
     model = Model(9, quorum=groups)
-    model.fault("ok", "start", cut("n1 n2 n4 n5", "n3 n6 n7 n8 n9"))
+    model.fault("ok", "start", partition("n1 n2 n4 n5", "n3 n6 n7 n8 n9"))
     assert model.majority == "n1 n2 n4 n5"
 
 

@@ -1,4 +1,4 @@
-"""When a primary has to be replaced, and when it may stay (docs/judging.md, "Primaries")."""
+"""When a primary has to be replaced, and when it may stay (docs/checking.md, "Primaries")."""
 
 from __future__ import annotations
 
@@ -8,131 +8,135 @@ from typing import Any
 import pytest
 
 from onethrone.checker.facts.loading import load
-from onethrone.checker.watch import BOUND, CONVERGED, ConvergenceWatch
+from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import elections_of
-from tests.checker.primary_story import BOUNDS, LOCK, PrimaryStory
-from tests.checker.story import cut
+from tests.checker.history_builder import partition
+from tests.checker.primary_builder import DEADLINES, LOCK, PrimaryHistoryBuilder
 
 DUE, NOT_DUE = ["convergence"], list[str]()
-FROM_DECIDERS = cut("n1", "d1 d2 d3")
+FROM_COORDINATORS = partition("n1", "d1 d2 d3")
 
 
-def failed_over(n: int = 2, **replication: Any) -> PrimaryStory:
-    story = PrimaryStory(n, {"default_faults": True}, **replication)
-    story.kill("n1", 10, 30)
-    story.idles(" ".join(story.hosts[1:]), 10.2)
-    story.promote("n2", 15)
-    return story
+def failed_over(n: int = 2, **replication: Any) -> PrimaryHistoryBuilder:
+    builder = PrimaryHistoryBuilder(n, {"default_faults": True}, **replication)
+    builder.kill("n1", 10, 30)
+    builder.idles(" ".join(builder.hosts[1:]), 10.2)
+    builder.promote("n2", 15)
+    return builder
 
 
 @pytest.mark.parametrize("replication", [{}, LOCK, {"deciders": []}])
 def test_two_servers_are_enough(replication: dict[str, Any], tmp_path: Path) -> None:
-    story = failed_over(**replication)
-    story.streams("n1", "n2", 33)
-    verdict = story.finish().check(tmp_path)
+    builder = failed_over(**replication)
+    builder.streams("n1", "n2", 33)
+    verdict = builder.finish().check(tmp_path)
     assert (verdict.valid, verdict.failovers) == (True, 1)
 
 
 @pytest.mark.parametrize(
-    ("replication", "before", "broken"),
+    ("replication", "before", "violated"),
     [
         ({}, None, DUE),
         ({}, [{"down": ["d1"]}], DUE),
         ({}, [{"down": ["d1", "d2"]}], NOT_DUE),
         ({"quorum": 3}, [{"down": ["d1"]}], NOT_DUE),
-        ({}, cut("d1", "d2", "d3"), NOT_DUE),
-        ({}, cut("n2 n3", "d1 d2 d3"), NOT_DUE),
-        ({}, cut("n2 n3", "d1"), ["gray-failures"]),
+        ({}, partition("d1", "d2", "d3"), NOT_DUE),
+        ({}, partition("n2 n3", "d1 d2 d3"), NOT_DUE),
+        ({}, partition("n2 n3", "d1"), ["gray-failures"]),
         ({}, [{"disk": ["d1"]}], ["gray-failures"]),
-        ({}, cut("n1", "n2"), DUE),
-        ({}, cut("n1", "n2 n3"), NOT_DUE),
-        ({"ineligible": ["n3"]}, cut("n1", "n2"), NOT_DUE),
+        ({}, partition("n1", "n2"), DUE),
+        ({}, partition("n1", "n2 n3"), NOT_DUE),
+        ({"ineligible": ["n3"]}, partition("n1", "n2"), NOT_DUE),
         ({"synchronous": True}, None, DUE),
-        ({"synchronous": True}, cut("n1", "n2"), NOT_DUE),
+        ({"synchronous": True}, partition("n1", "n2"), NOT_DUE),
         ({"settle_s": 5}, None, DUE),
         ({"settle_s": 15}, None, NOT_DUE),
         ({"deciders": ["n1", "n2", "n3"]}, None, DUE),
         ({"deciders": ["n1", "n2", "n3"]}, [{"paused": ["n3"]}], NOT_DUE),
     ],
 )
-def test_a_dead_primary_must_be_replaced_if_deciders_reach_a_fit_replica(
-    replication: dict[str, Any], before: Any, broken: list[str], tmp_path: Path
+def test_a_dead_primary_must_be_replaced_if_coordinators_reach_a_fit_replica(
+    replication: dict[str, Any], before: Any, violated: list[str], tmp_path: Path
 ) -> None:
-    story = PrimaryStory(3, **replication)
+    builder = PrimaryHistoryBuilder(3, **replication)
     if before:
-        story.hit(before, 5)
-    story.kill("n1", 10)
-    story.idles("n2 n3", 10.2)
-    verdict = story.finish().check(tmp_path)
-    assert verdict.broken == broken
-    assert {reason.code for reason in verdict.unknown} <= {"no-recovery", "not-tested"}
+        builder.hit(before, 5)
+    builder.kill("n1", 10)
+    builder.idles("n2 n3", 10.2)
+    verdict = builder.finish().check(tmp_path)
+    assert verdict.violated == violated
+    assert {reason.code for reason in verdict.inconclusive} <= {"no-recovery", "not-tested"}
     assert not any("rule out" in violation.message for violation in verdict.violations)
 
 
 @pytest.mark.parametrize(
     ("replication", "cause"),
     [
-        ({"quorum": 4}, "a quorum of 4 with only 3 deciders"),
+        ({"quorum": 4}, "a quorum of 4 with only 3 coordinators"),
         ({"quorum": 4, "settle_s": 30}, "a quorum of 4"),
         ({"ineligible": ["n2"]}, "no replica may be promoted"),
-        ({"deciders": ["n1", "n2"]}, "a quorum of 2 with only 1 decider"),
+        ({"deciders": ["n1", "n2"]}, "a quorum of 2 with only 1 coordinator"),
     ],
 )
 def test_settings_that_rule_out_every_failover_are_a_violation(
     replication: dict[str, Any], cause: str, tmp_path: Path
 ) -> None:
-    story = PrimaryStory(**replication)
-    story.kill("n1", 10)
-    assert cause in story.finish().check(tmp_path).headline
+    builder = PrimaryHistoryBuilder(**replication)
+    builder.kill("n1", 10)
+    assert cause in builder.finish().check(tmp_path).headline
 
 
 @pytest.mark.parametrize(
-    ("replication", "effects", "broken"),
+    ("replication", "effects", "violated"),
     [
-        ({}, cut("n1", "n2"), []),
-        (LOCK, cut("n1", "n2"), []),
-        ({}, FROM_DECIDERS, ["convergence"]),
-        (LOCK, FROM_DECIDERS, ["convergence", "stepping-down"]),
-        (LOCK, cut("n1", "d1 d2"), []),
-        (LOCK | {"failsafe": True}, FROM_DECIDERS, []),
-        (LOCK | {"failsafe": True}, cut("n1", "n2 d1 d2 d3"), ["convergence", "stepping-down"]),
+        ({}, partition("n1", "n2"), []),
+        (LOCK, partition("n1", "n2"), []),
+        ({}, FROM_COORDINATORS, ["convergence"]),
+        (LOCK, FROM_COORDINATORS, ["convergence", "stepping-down"]),
+        (LOCK, partition("n1", "d1 d2"), []),
+        (LOCK | {"failsafe": True}, FROM_COORDINATORS, []),
+        (LOCK | {"failsafe": True}, partition("n1", "n2 d1 d2 d3"), ["convergence", "stepping-down"]),
         ({}, [{"down": ["d1", "d2", "d3"]}], []),
         (LOCK, [{"down": ["d1", "d2"]}], ["stepping-down"]),
         (LOCK, [{"paused": ["n1"]}], ["convergence"]),
         (LOCK, [{"disk": ["n1"]}], []),
     ],
 )
-def test_when_a_primary_may_stay(replication: dict[str, Any], effects: Any, broken: list[str], tmp_path: Path) -> None:
-    story = PrimaryStory(**replication)
-    story.hit(effects, 10, 40)
-    verdict = story.finish().check(tmp_path)
-    assert (verdict.broken, verdict.valid) == (broken, not broken)
+def test_when_a_primary_may_stay(
+    replication: dict[str, Any], effects: Any, violated: list[str], tmp_path: Path
+) -> None:
+    builder = PrimaryHistoryBuilder(**replication)
+    builder.hit(effects, 10, 40)
+    verdict = builder.finish().check(tmp_path)
+    assert (verdict.violated, verdict.valid) == (violated, not violated)
 
 
-@pytest.mark.parametrize(("follows", "broken"), [(True, DUE), (False, NOT_DUE)])
-def test_only_a_replica_of_the_new_primary_has_to_replace_it(follows: bool, broken: list[str], tmp_path: Path) -> None:
-    story = failed_over(3)
+@pytest.mark.parametrize(("follows", "violated"), [(True, DUE), (False, NOT_DUE)])
+def test_only_a_replica_of_the_new_primary_has_to_replace_it(
+    follows: bool, violated: list[str], tmp_path: Path
+) -> None:
+    builder = failed_over(3)
     if follows:
-        story.streams("n3", "n2", 16)
-    story.kill("n2", 18)
-    assert sorted(set(story.finish().check(tmp_path).broken)) == broken
+        builder.streams("n3", "n2", 16)
+    builder.kill("n2", 18)
+    assert sorted(set(builder.finish().check(tmp_path).violated)) == violated
 
 
 @pytest.mark.parametrize(("follows_at", "valid"), [(38, True), (45, False)])
 def test_an_old_primary_that_returns_as_one_has_to_follow(follows_at: int, valid: bool, tmp_path: Path) -> None:
-    story = failed_over()
-    story.promote("n1", 30.5)
-    story.streams("n1", "n2", follows_at)
-    assert story.finish().check(tmp_path).valid is valid
+    builder = failed_over()
+    builder.promote("n1", 30.5)
+    builder.streams("n1", "n2", follows_at)
+    assert builder.finish().check(tmp_path).valid is valid
 
 
 @pytest.mark.parametrize(("leads_at", "valid"), [(20, True), (25, False)])
 def test_a_primary_may_restart_in_place(leads_at: int, valid: bool, tmp_path: Path) -> None:
-    story = PrimaryStory(**LOCK)
-    story.kill("n1", 10, 12)
-    story.promote("n1", leads_at)
-    verdict = story.finish().check(tmp_path)
+    builder = PrimaryHistoryBuilder(**LOCK)
+    builder.kill("n1", 10, 12)
+    builder.promote("n1", leads_at)
+    verdict = builder.finish().check(tmp_path)
     assert (verdict.valid, verdict.failovers) == (valid, 0)
 
 
@@ -142,139 +146,139 @@ def test_a_primary_may_restart_in_place(leads_at: int, valid: bool, tmp_path: Pa
 def test_only_a_member_that_may_have_diverged_need_not_follow(
     rewinds: bool, follower: str, valid: bool, tmp_path: Path
 ) -> None:
-    story = failed_over(3, rewinds=rewinds)
-    story.streams(follower, "n2", 16 if follower == "n3" else 31)
-    verdict = story.finish().check(tmp_path)
+    builder = failed_over(3, rewinds=rewinds)
+    builder.streams(follower, "n2", 16 if follower == "n3" else 31)
+    verdict = builder.finish().check(tmp_path)
     assert (verdict.valid, "replica did not follow" in verdict.headline) == (valid, not valid)
 
 
-@pytest.mark.parametrize(("required", "broken"), [(0, ["availability"]), (1, [])])
-def test_writes_are_due_only_with_the_required_replicas(required: int, broken: list[str], tmp_path: Path) -> None:
-    story = PrimaryStory(run={"client_timeout_s": 2}, replicas_required=required)
-    story.kill("n2", 10, 40)
-    story.streams("n2", "n1", 41)
+@pytest.mark.parametrize(("required", "violated"), [(0, ["availability"]), (1, [])])
+def test_writes_are_due_only_with_the_required_replicas(required: int, violated: list[str], tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(run={"client_timeout_s": 2}, replicas_required=required)
+    builder.kill("n2", 10, 40)
+    builder.streams("n2", "n1", 41)
     for since, until, outcome in ((1, 10, "ok"), (10, 41, "fail"), (41, 62, "ok")):
-        story.writes("n1", since, since, until, outcome)
-    verdict = story.finish().check(tmp_path)
-    assert (verdict.broken, verdict.valid) == (broken, not broken)
+        builder.writes("n1", since, since, until, outcome)
+    verdict = builder.finish().check(tmp_path)
+    assert (verdict.violated, verdict.valid) == (violated, not violated)
 
 
 @pytest.mark.parametrize(
-    ("synchronous", "ineligible", "broken"),
+    ("synchronous", "ineligible", "violated"),
     [(True, "n3", []), (True, "n1", ["availability"]), (False, "n3", ["availability"])],
 )
 def test_a_replica_that_is_never_promoted_may_be_no_standby(
-    synchronous: bool, ineligible: str, broken: list[str], tmp_path: Path
+    synchronous: bool, ineligible: str, violated: list[str], tmp_path: Path
 ) -> None:
-    story = PrimaryStory(
+    builder = PrimaryHistoryBuilder(
         3, {"client_timeout_s": 2}, replicas_required=1, synchronous=synchronous, ineligible=[ineligible]
     )
-    story.kill("n2", 10, 40)
-    story.streams("n2", "n1", 41)
+    builder.kill("n2", 10, 40)
+    builder.streams("n2", "n1", 41)
     for since, until, outcome in ((1, 10, "ok"), (10, 41, "info"), (41, 62, "ok")):
-        story.writes("n1", since, since, until, outcome)
-    assert story.finish().check(tmp_path).broken == broken
+        builder.writes("n1", since, since, until, outcome)
+    assert builder.finish().check(tmp_path).violated == violated
 
 
-def test_a_decider_that_exits_by_itself_is_a_doubt(tmp_path: Path) -> None:
-    story = PrimaryStory()
-    story.add("controller", "info", "service-exited", {"service": "d1"}, at=5)
-    story.kill("n1", 10)
-    verdict = story.finish().check(tmp_path)
+def test_a_coordinator_that_exits_by_itself_makes_the_result_uncertain(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder()
+    builder.add("controller", "info", "service-exited", {"service": "d1"}, at=5)
+    builder.kill("n1", 10)
+    verdict = builder.finish().check(tmp_path)
     assert verdict.valid == "unknown"
-    assert "service-exited" in [reason.code for reason in verdict.unknown]
+    assert "service-exited" in [reason.code for reason in verdict.inconclusive]
 
 
-@pytest.mark.parametrize(("process", "broken"), [("patroni", DUE), ("postgres", NOT_DUE)])
-def test_a_primary_with_a_frozen_agent_must_be_replaced(process: str, broken: list[str], tmp_path: Path) -> None:
-    story = PrimaryStory(agent="patroni", **LOCK)
-    story.fault("f1", "pause", [{"program": ["n1"]}], 10, 40, process=process)
-    assert story.finish().check(tmp_path).broken == broken
+@pytest.mark.parametrize(("process", "violated"), [("patroni", DUE), ("postgres", NOT_DUE)])
+def test_a_primary_with_a_frozen_agent_must_be_replaced(process: str, violated: list[str], tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(agent="patroni", **LOCK)
+    builder.fault("f1", "pause", [{"program": ["n1"]}], 10, 40, process=process)
+    assert builder.finish().check(tmp_path).violated == violated
 
 
-@pytest.mark.parametrize(("source", "broken"), [("n1", NOT_DUE), ("n3", DUE)])
-def test_a_replica_may_stream_from_another(source: str, broken: list[str], tmp_path: Path) -> None:
-    story = PrimaryStory(3)
-    story.streams("n3", "n2", 5)
-    story.streams("n2", source, 5)
-    assert story.finish().check(tmp_path).broken == broken
+@pytest.mark.parametrize(("source", "violated"), [("n1", NOT_DUE), ("n3", DUE)])
+def test_a_replica_may_stream_from_another(source: str, violated: list[str], tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(3)
+    builder.streams("n3", "n2", 5)
+    builder.streams("n2", source, 5)
+    assert builder.finish().check(tmp_path).violated == violated
 
 
 @pytest.mark.parametrize(("isolated", "valid"), [("n1", True), ("n2", "unknown")])
 def test_majority_recovery_asks_only_for_what_is_due(isolated: str, valid: Any, tmp_path: Path) -> None:
     """No replica follows.  That is no matter while n1 is cut off, since both are stale."""
-    story = PrimaryStory(3, ineligible=["n3"], **LOCK)
-    story.idles("n2 n3", 57)
-    story.hit(cut(isolated, " ".join({"n1", "n2", "n3", "d1", "d2", "d3"} - {isolated})), 60.1, 60.99)
-    story.promote("n1", 61.1, "n2", "n3")
-    assert story.finish().check(tmp_path).valid == valid
+    builder = PrimaryHistoryBuilder(3, ineligible=["n3"], **LOCK)
+    builder.idles("n2 n3", 57)
+    builder.hit(partition(isolated, " ".join({"n1", "n2", "n3", "d1", "d2", "d3"} - {isolated})), 60.1, 60.99)
+    builder.promote("n1", 61.1, "n2", "n3")
+    assert builder.finish().check(tmp_path).valid == valid
 
 
 @pytest.mark.parametrize(("follows_at", "valid"), [(15, "unknown"), (5, False)])
 def test_a_replica_may_have_found_a_primary_that_is_no_member(follows_at: int, valid: Any, tmp_path: Path) -> None:
-    story = PrimaryStory(run={"complete_reports": False})
-    story.kill("n1", 10)
-    story.add("n2", "info", "state", {"role": "FOLLOWING"}, at=follows_at)
-    assert story.finish().check(tmp_path).valid == valid
+    builder = PrimaryHistoryBuilder(run={"complete_reports": False})
+    builder.kill("n1", 10)
+    builder.add("n2", "info", "state", {"role": "FOLLOWING"}, at=follows_at)
+    assert builder.finish().check(tmp_path).valid == valid
 
 
 def test_a_primary_that_has_to_be_replaced_is_no_leader(tmp_path: Path) -> None:
-    story = PrimaryStory()
-    story.hit(FROM_DECIDERS, 10, 40)
-    story.hit([{"disk": ["d1"]}], 9, 41)
-    verdict = story.finish().check(tmp_path)
-    assert (verdict.broken, verdict.longest.leaderless_s) == (["gray-failures"], 29.98)
+    builder = PrimaryHistoryBuilder()
+    builder.hit(FROM_COORDINATORS, 10, 40)
+    builder.hit([{"disk": ["d1"]}], 9, 41)
+    verdict = builder.finish().check(tmp_path)
+    assert (verdict.violated, verdict.longest.leaderless_s) == (["gray-failures"], 29.98)
 
 
 def test_a_promotion_that_was_not_due_earns_no_verdict(tmp_path: Path) -> None:
-    story = failed_over(settle_s=15)
-    story.streams("n1", "n2", 33)
-    assert [reason.code for reason in story.finish().check(tmp_path).unknown] == ["no-failover"]
+    builder = failed_over(settle_s=15)
+    builder.streams("n1", "n2", 33)
+    assert [reason.code for reason in builder.finish().check(tmp_path).inconclusive] == ["no-failover"]
 
 
-@pytest.mark.parametrize(("synchronous", "broken"), [(True, NOT_DUE), (False, DUE)])
-def test_a_primary_need_not_resume_without_its_standby(synchronous: bool, broken: list[str], tmp_path: Path) -> None:
-    story = PrimaryStory(synchronous=synchronous, **LOCK)
-    story.kill("n1", 10, 15)
-    story.kill("n2", 14)
-    assert story.finish().check(tmp_path).broken == broken
+@pytest.mark.parametrize(("synchronous", "violated"), [(True, NOT_DUE), (False, DUE)])
+def test_a_primary_need_not_resume_without_its_standby(synchronous: bool, violated: list[str], tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(synchronous=synchronous, **LOCK)
+    builder.kill("n1", 10, 15)
+    builder.kill("n2", 14)
+    assert builder.finish().check(tmp_path).violated == violated
 
 
 @pytest.mark.parametrize("effect", ["down", "paused"])
-@pytest.mark.parametrize(("replication", "broken"), [({}, NOT_DUE), (LOCK, DUE)])
+@pytest.mark.parametrize(("replication", "violated"), [({}, NOT_DUE), (LOCK, DUE)])
 def test_a_sentinel_that_returns_has_to_find_the_replicas_again(
-    replication: dict[str, Any], broken: list[str], effect: str, tmp_path: Path
+    replication: dict[str, Any], violated: list[str], effect: str, tmp_path: Path
 ) -> None:
-    story = PrimaryStory(settle_s=4, **replication)
-    story.hit([{effect: ["d1"]}], 6, 8)
-    story.kill("n1", 10)
-    assert story.finish().check(tmp_path).broken == broken
+    builder = PrimaryHistoryBuilder(settle_s=4, **replication)
+    builder.hit([{effect: ["d1"]}], 6, 8)
+    builder.kill("n1", 10)
+    assert builder.finish().check(tmp_path).violated == violated
 
 
 def test_a_replica_that_answers_no_poll_has_not_caught_up(tmp_path: Path) -> None:
-    story = PrimaryStory()
-    story.add("n2", "info", "state", {"role": "FOLLOWING", "assumed": True}, at=5)
-    story.kill("n1", 10)
-    assert story.finish().check(tmp_path).broken == []
+    builder = PrimaryHistoryBuilder()
+    builder.add("n2", "info", "state", {"role": "FOLLOWING", "assumed": True}, at=5)
+    builder.kill("n1", 10)
+    assert builder.finish().check(tmp_path).violated == []
 
 
 @pytest.mark.parametrize(
     ("effects", "cause"),
-    [(FROM_DECIDERS, "cut-off"), ([{"down": ["d1", "d2"]}], "store-lost"), (cut("n1", "n2"), "resigned")],
+    [(FROM_COORDINATORS, "isolated"), ([{"down": ["d1", "d2"]}], "store-lost"), (partition("n1", "n2"), "resigned")],
 )
 def test_a_report_blames_no_replica_for_the_fall_of_a_primary(effects: Any, cause: str) -> None:
-    story = PrimaryStory(**LOCK)
-    story.hit(effects, 10, 12)
-    story.idles("n1", 11)
-    story.promote("n2", 15)
-    story.promote("n1", 20)  # a second primary, which wins nothing
-    story.streams("n1", "n2", 22)
-    ops = story.finish().ops
+    builder = PrimaryHistoryBuilder(**LOCK)
+    builder.hit(effects, 10, 12)
+    builder.idles("n1", 11)
+    builder.promote("n2", 15)
+    builder.promote("n1", 20)  # a second primary, which wins nothing
+    builder.streams("n1", "n2", 22)
+    ops = builder.finish().ops
     assert [election.cause for election in elections_of(Timeline.of(ops), load(ops))] == ["start", cause]
 
 
-def converges_at(story: PrimaryStory, since: int, expected: str = CONVERGED) -> int:
-    watch, ops = ConvergenceWatch(detect_s=1), story.ops
+def converges_at(builder: PrimaryHistoryBuilder, since: int, expected: str = CONVERGED) -> int:
+    watch, ops = ConvergenceWatch(detect_s=1), builder.ops
     for second in range(since, 60):
         watch.feed([op for op in ops if op.time <= second * 10**9])
         ops = [op for op in ops if op.time > second * 10**9]
@@ -285,24 +289,24 @@ def converges_at(story: PrimaryStory, since: int, expected: str = CONVERGED) -> 
 
 
 @pytest.mark.parametrize(
-    ("replication", "broken"), [({"quorum": 4}, DUE), ({"ineligible": ["n2"]}, DUE), ({"quorum": 3}, NOT_DUE)]
+    ("replication", "violated"), [({"quorum": 4}, DUE), ({"ineligible": ["n2"]}, DUE), ({"quorum": 3}, NOT_DUE)]
 )
-def test_a_failover_that_is_ruled_out_needs_no_long_bound_for_retries(
-    replication: dict[str, Any], broken: list[str], tmp_path: Path
+def test_a_failover_that_is_ruled_out_needs_no_long_deadline_for_retries(
+    replication: dict[str, Any], violated: list[str], tmp_path: Path
 ) -> None:
-    story = PrimaryStory(run={"bounds": BOUNDS | {"convergence_s": 800}}, **replication)
-    story.kill("n1", 10)
-    if broken:
-        assert converges_at(story, 11, BOUND) == 53
+    builder = PrimaryHistoryBuilder(run={"bounds": DEADLINES | {"convergence_s": 800}}, **replication)
+    builder.kill("n1", 10)
+    if violated:
+        assert converges_at(builder, 11, DEADLINE_PASSED) == 53
     else:
         with pytest.raises(AssertionError, match="never ended"):
-            converges_at(story, 11, BOUND)
-    assert story.finish().check(tmp_path).broken == broken
+            converges_at(builder, 11, DEADLINE_PASSED)
+    assert builder.finish().check(tmp_path).violated == violated
 
 
-def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_bound() -> None:
+def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_deadline() -> None:
     assert converges_at(failed_over(), 11) == 16
-    story = failed_over(3, settle_s=3)
-    story.streams("n3", "n2", 15.5)
-    assert converges_at(story, 11) == 19
+    builder = failed_over(3, settle_s=3)
+    builder.streams("n3", "n2", 15.5)
+    assert converges_at(builder, 11) == 19
     assert converges_at(failed_over(rewinds=False), 31) == 41

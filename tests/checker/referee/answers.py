@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-OUTCOMES = VALID, UNKNOWN, INVALID = "valid", "unknown", "invalid"
+OUTCOMES = PASSED, INCONCLUSIVE, FAILED = "passed", "inconclusive", "failed"
 Answer = frozenset[str]
-HELD, IN_DOUBT, BROKEN = frozenset([VALID]), frozenset([UNKNOWN]), frozenset([INVALID])
-NOT_BROKEN, NOT_HELD, OPEN = HELD | IN_DOUBT, IN_DOUBT | BROKEN, frozenset(OUTCOMES)
+HELD, UNCERTAIN, VIOLATED = frozenset([PASSED]), frozenset([INCONCLUSIVE]), frozenset([FAILED])
+NOT_VIOLATED, NOT_HELD, OPEN = HELD | UNCERTAIN, UNCERTAIN | VIOLATED, frozenset(OUTCOMES)
 
 
-def doubted(answer: Answer) -> Answer:
+def with_uncertainty(answer: Answer) -> Answer:
     """What is unknown never accuses."""
-    return answer - BROKEN | IN_DOUBT if answer & BROKEN else answer
+    return answer - VIOLATED | UNCERTAIN if answer & VIOLATED else answer
 
 
 def worst(findings: Iterable[Answer]) -> Answer:

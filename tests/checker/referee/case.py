@@ -9,7 +9,7 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from tests.checker.referee.answers import BROKEN, IN_DOUBT, Answer
+from tests.checker.referee.answers import UNCERTAIN, VIOLATED, Answer
 
 Op = dict[str, Any]
 Span = tuple[float, float]
@@ -63,7 +63,7 @@ class Case:
         self.sids: dict[str, int] = {host: entry["sid"] for host, entry in run["ensemble"].items()}
         self.voters = frozenset(self.groups[group] if group else self.hosts("participant"))
         self._sort([{"value": {}} | op for op in ops if isinstance(op["process"], str)])
-        self._read_bounds(run["settings"], run.get("bounds", {}))
+        self._read_deadlines(run["settings"], run.get("bounds", {}))
         self.lines_missing = ops[-1]["index"] >= len(ops)
         self.silent = set(filter(self._lacks_events, self.roles)) | self.disordered
         """The hosts whose silence proves nothing."""
@@ -101,13 +101,13 @@ class Case:
         self.is_misdated = any(earliest(a) > latest(b) for a, b in pairs)
         """Whether some report is wrong by more than its error."""
 
-    def _read_bounds(self, settings: Op, bounds: Op) -> None:
+    def _read_deadlines(self, settings: Op, deadlines: Op) -> None:
         tick_s, interval_s = settings.get("tick_ms", 0) / 1e3, settings.get("max_notification_interval_ms", 6e4) / 1e3
         init_s, sync_s = tick_s * settings.get("init_limit", 0), tick_s * settings.get("sync_limit", 0)
-        self.convergence = ns(bounds.get("convergence_s", 3 * init_s + sync_s + interval_s + 1))
-        self.stepping_down = ns(bounds.get("stepping_down_s", max(init_s, sync_s) + 2 * tick_s + 1))
-        self.detection = ns(bounds.get("detection_s", sync_s or 1))
-        self.boot = ns(bounds.get("boot_s", 15))
+        self.convergence = ns(deadlines.get("convergence_s", 3 * init_s + sync_s + interval_s + 1))
+        self.stepping_down = ns(deadlines.get("stepping_down_s", max(init_s, sync_s) + 2 * tick_s + 1))
+        self.detection = ns(deadlines.get("detection_s", sync_s or 1))
+        self.boot = ns(deadlines.get("boot_s", 15))
         self.timeout = ns(self.run.get("client_timeout_s", 2))
 
     def _lacks_events(self, host: str) -> bool:
@@ -151,8 +151,8 @@ class Case:
 
     def by_silence_of(self, *hosts: str) -> Answer:
         """What a finding counts as if it needs all reports of these hosts."""
-        return IN_DOUBT if self.silent & set(hosts) else BROKEN
+        return UNCERTAIN if self.silent & set(hosts) else VIOLATED
 
     def by_order_of(self, host: str) -> Answer:
         """What a finding counts as if it needs only the order of this host's reports."""
-        return IN_DOUBT if host in self.disordered else BROKEN
+        return UNCERTAIN if host in self.disordered else VIOLATED

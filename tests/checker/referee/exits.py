@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import inf
 
-from tests.checker.referee.answers import BROKEN, HELD, IN_DOUBT, OPEN, Answer, doubted
+from tests.checker.referee.answers import HELD, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty
 from tests.checker.referee.case import LIFE, Case, Op, earliest, latest, ns
 from tests.checker.referee.faults import Fault, faults, steps
 from tests.checker.referee.moments import moments
@@ -22,7 +22,7 @@ def no_crash(case: Case) -> Iterator[Answer]:
                 answer = next(_rows(case, op, reports[:n], reports[n + 1 :]))
                 repeated = any(other["f"] == "stopped" for other in reports[max(0, n - 1) : n] + reports[n + 1 : n + 2])
                 answer = OPEN if repeated and answer != HELD else answer
-                yield doubted(answer) if case.lines_missing else answer
+                yield with_uncertainty(answer) if case.lines_missing else answer
     if case.those("child-exited"):
         yield OPEN
 
@@ -59,7 +59,7 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
     late = latest(stop) >= case.shutdown and (graceful or "how" not in value or "permitted_by" in value)
     if undone or late or (graceful and not orderly) or not case.those("phase"):
         yield OPEN
-    permitted = [fault for fault in begun if fault.kind in value.get("permitted_by", ())]
+    permitted = [fault for fault in begun if fault.type in value.get("permitted_by", ())]
     if (
         any(_breaks(case, fault, host) for fault in active)
         or any(earliest(stop) <= fault.until + case.boot for fault in permitted)
@@ -67,10 +67,10 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
     ):
         yield HELD
     if _signal(stop) == SIGKILL:
-        yield IN_DOUBT
+        yield UNCERTAIN
     joined = max((earliest(op) for op in before if _has_joined(op)), default=-inf)
     recent = [fault for fault in begun if joined <= fault.until]
-    if any(_breaks(case, fault, host) or fault.kind == "power-cut" for fault in recent):
+    if any(_breaks(case, fault, host) or fault.type == "power-cut" for fault in recent):
         yield OPEN
     ours = [
         op for op in before if latest(op) >= joined and ("asked" in op["value"] or op["value"].get("how") == "power")
@@ -83,4 +83,4 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
     if killed and _signal(stop) not in ABORTS:
         yield HELD if any(map(_has_joined, after)) and "last_lines" not in value else OPEN
     known = "code" in value or value.get("how") == "exit"
-    yield BROKEN if known and not any(("unknown", host) in fault.effects for fault in active) else IN_DOUBT
+    yield VIOLATED if known and not any(("unknown", host) in fault.effects for fault in active) else UNCERTAIN

@@ -20,14 +20,14 @@ NEVER_RECOVERED: Op = {"index": inf, "time": 2**62, "f": "recovered", "value": {
 
 class Fault:
     def __init__(self, case: Case, ops: list[Op]) -> None:
-        self.case, self.ops, self.kind = case, ops, ops[0]["f"]
+        self.case, self.ops, self.type = case, ops, ops[0]["f"]
         self.value: Op = {name: value for op in reversed(ops) for name, value in op["value"].items()}
         starts = [op for op in ops if (op["type"], op["value"]["step"]) == ("ok", "start")]
         self.verified = any(op["value"].get("evidence") for op in starts)
         stops = [op["value"] for op in ops if (op["type"], op["value"]["step"]) == ("ok", "stop")]
         self.evidence: Op = stops[-1].get("evidence", {}) if stops else {}
         counts = [of[name] for of in self.evidence.values() for name in ("packets", "syncs", "lookups") if name in of]
-        self.met_nothing = bool(counts) and not any(counts)
+        self.had_no_effect = bool(counts) and not any(counts)
         self.steps = list(self._steps())
         self.changes = list(self._changes())
         self.effects: Facts = frozenset().union(*(may for _, _, may in self.changes))
@@ -71,7 +71,7 @@ class Fault:
                     yield from (("unknown", host) for host in self.case.roles)
 
     def _counts(self, fact: Fact) -> bool:
-        if self.met_nothing and fact[0] in (*OF_LINKS, "name", "disk"):
+        if self.had_no_effect and fact[0] in (*OF_LINKS, "name", "disk"):
             return False
         lookups, counted = self.value.get("lookups", {}), self.evidence.get(fact[1], {})
         if fact[0] in ("name", "names"):

@@ -8,7 +8,7 @@ from itertools import pairwise, permutations
 from math import inf
 from typing import NamedTuple
 
-from tests.checker.referee.answers import BROKEN, HELD, IN_DOUBT, NOT_BROKEN, OPEN, Answer, doubted
+from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty
 from tests.checker.referee.case import SECOND, Case, Op, Span, earliest, latest, ns
 from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods, with_effect
 from tests.checker.referee.moments import Moment, certain, drops, has, leaders, moments, works
@@ -26,18 +26,18 @@ def _dated(op: Op) -> int:
 
 class Leadership(NamedTuple):
     host: str
-    acts: list[Op]
+    work_reports: list[Op]
     token: int | None
     announced: bool
     asked: Op | None
 
     @property
     def begun(self) -> int:
-        return min(map(latest, self.acts))
+        return min(map(latest, self.work_reports))
 
     @property
     def lasted(self) -> int:
-        return max(map(_dated, self.acts))
+        return max(map(_dated, self.work_reports))
 
 
 def _silence(case: Case, one: Op, two: Op) -> int:
@@ -54,7 +54,7 @@ def _own_leaderships(case: Case, host: str) -> list[Leadership]:
             asked = op if op["f"] in ("want", "started") else asked
             continue
         if not ended:
-            silence = _silence(case, found[-1].acts[-1], op)
+            silence = _silence(case, found[-1].work_reports[-1], op)
             announced = led or (token is not None and not terms.get("volatile"))
             ended = silence > (0 if terms.get("probed") else inf if announced else _term(case, "duration_s"))
             ended |= token is not None and op["value"].get("token", token) != token
@@ -62,7 +62,9 @@ def _own_leaderships(case: Case, host: str) -> list[Leadership]:
         if ended:
             found.append(Leadership(host, [], token, led, asked))
             ended, asked = False, None
-        found[-1] = found[-1]._replace(acts=[*found[-1].acts, op], token=token, announced=led or token is not None)
+        found[-1] = found[-1]._replace(
+            work_reports=[*found[-1].work_reports, op], token=token, announced=led or token is not None
+        )
     return found
 
 
@@ -71,12 +73,16 @@ def leaderships(case: Case) -> list[Leadership]:
     whole = [one for host in case.hosts("candidate") for one in _own_leaderships(case, host)]
     found = []
     for one in whole:
-        ends = [it.acts[-1]["time"] for it in whole if it.host != one.host and it.acts[0]["time"] > one.acts[0]["time"]]
-        found.append(one._replace(acts=one.acts[:1]))
-        for a, b in pairwise(one.acts):
+        ends = [
+            it.work_reports[-1]["time"]
+            for it in whole
+            if it.host != one.host and it.work_reports[0]["time"] > one.work_reports[0]["time"]
+        ]
+        found.append(one._replace(work_reports=one.work_reports[:1]))
+        for a, b in pairwise(one.work_reports):
             if not one.announced and _silence(case, a, b) and any(a["time"] <= end <= b["time"] for end in ends):
-                found.append(one._replace(acts=[]))
-            found[-1].acts.append(b)
+                found.append(one._replace(work_reports=[]))
+            found[-1].work_reports.append(b)
     return found
 
 
@@ -125,7 +131,7 @@ def _too_long(case: Case, span: Span, holder: str, *rivals: str) -> Answer:
         (since, until) for since, until in _causes(case, {holder, *rivals}) if since <= span[1] and span[0] <= until
     ]
     if not causes or (_uncovered(span, causes) > tolerance + lease / 2 and not case.run["lease"].get("assumed")):
-        return BROKEN
+        return VIOLATED
     for since, until in _joined(moment for moment in moments(case) if has(moment.sure, holder, "paused")):
         if until - since >= lease / 2 and _uncovered(span, [(since, until + _term(case, "grace_s"))]) <= tolerance:
             return HELD
@@ -139,23 +145,27 @@ def mutual_exclusion(case: Case) -> Iterator[Answer]:
     for old, new in pairs:
         span = new.begun, max(new.begun + 1, min(old.lasted, new.lasted))
         if new.begun < old.lasted and old.begun < new.lasted and span[1] - span[0] > _term(case, "tolerance_s"):
-            answer = BROKEN if case.run["lease"].get("strict") else _too_long(case, span, old.host, new.host)
-            yield answer | IN_DOUBT if turns or case.by_silence_of(old.host, new.host) != BROKEN else answer
-        if _too_long(case, (new.begun, earliest(old.acts[-1])), old.host, new.host) != HELD:
-            yield NOT_BROKEN
+            answer = VIOLATED if case.run["lease"].get("strict") else _too_long(case, span, old.host, new.host)
+            yield answer | UNCERTAIN if turns or case.by_silence_of(old.host, new.host) != VIOLATED else answer
+        if _too_long(case, (new.begun, earliest(old.work_reports[-1])), old.host, new.host) != HELD:
+            yield NOT_VIOLATED
     split = len(leaderships(case)) > sum(len(_own_leaderships(case, host)) for host in case.hosts("candidate"))
     if turns or split or not any(one.begun < one.lasted for one in leaderships(case)):
-        yield NOT_BROKEN
+        yield NOT_VIOLATED
 
 
 def _is_repeat(case: Case, new: Leadership) -> bool:
     """Whether the host has had this token before, since its last `lead` or start."""
     claimed = max(
-        (op["index"] for op in case.those("lead", "started", by=new.host) if op["index"] < new.acts[0]["index"]),
+        (
+            op["index"]
+            for op in case.those("lead", "started", by=new.host)
+            if op["index"] < new.work_reports[0]["index"]
+        ),
         default=0,
     )
     same = (one for one in leaderships(case) if (one.host, one.token) == (new.host, new.token))
-    return any(claimed < one.acts[0]["index"] < new.acts[0]["index"] for one in same)
+    return any(claimed < one.work_reports[0]["index"] < new.work_reports[0]["index"] for one in same)
 
 
 def fencing_tokens(case: Case) -> Iterator[Answer]:
@@ -164,33 +174,37 @@ def fencing_tokens(case: Case) -> Iterator[Answer]:
         if old.token is None or new.token is None or old.begun > new.begun:
             continue
         if old.token == new.token and old.host != new.host:
-            yield IN_DOUBT if lost <= new.begun else BROKEN
+            yield UNCERTAIN if lost <= new.begun else VIOLATED
         elif new.token < old.token and new.asked and old.begun < _dated(new.asked) and not _is_repeat(case, new):
-            yield IN_DOUBT if lost <= new.begun else case.by_silence_of(new.host)
+            yield UNCERTAIN if lost <= new.begun else case.by_silence_of(new.host)
         elif new.token < old.token:
-            yield NOT_BROKEN
+            yield NOT_VIOLATED
 
 
 def lease_expiry(case: Case) -> Iterator[Answer]:
     for host in case.hosts("candidate") if case.voters else ():
-        for cut, healed in _joined(m for m in moments(case) if all(drops(m.sure, host, h) for h in case.voters)):
-            expiry = cut + _term(case, "duration_s")
-            acts = case.those("act", by=host)
-            times = [_dated(op) for op in acts if latest(op) <= healed]
+        for isolated_at, healed in _joined(
+            m for m in moments(case) if all(drops(m.sure, host, h) for h in case.voters)
+        ):
+            expiry = isolated_at + _term(case, "duration_s")
+            work_reports = case.those("act", by=host)
+            times = [_dated(op) for op in work_reports if latest(op) <= healed]
             times += [
                 min(healed, _dated(b)) - 2 * (b["value"].get("gap_ns", 0) + b.get("time_error", 0))
-                for a, b in pairwise(acts)
+                for a, b in pairwise(work_reports)
                 if b["value"].get("folded") and latest(a) <= healed < latest(b)
             ]
             answer = _too_long(case, (expiry, max(times, default=-inf)), host)
-            yield doubted(answer) if case.run["lease"].get("assumed") or host in case.silent else answer
+            yield with_uncertainty(answer) if case.run["lease"].get("assumed") or host in case.silent else answer
 
 
-def _acting(case: Case) -> Iterator[Span]:
+def _working(case: Case) -> Iterator[Span]:
     for host in case.hosts("candidate"):
-        acts = case.those("act", by=host)
-        yield from ((_dated(op) if case.run["lease"].get("probed") else earliest(op), latest(op)) for op in acts)
-        yield from ((earliest(a), latest(b)) for a, b in pairwise(acts) if b["value"].get("folded"))
+        work_reports = case.those("act", by=host)
+        yield from (
+            (_dated(op) if case.run["lease"].get("probed") else earliest(op), latest(op)) for op in work_reports
+        )
+        yield from ((earliest(a), latest(b)) for a, b in pairwise(work_reports) if b["value"].get("folded"))
 
 
 def _is_served(case: Case, moment: Moment, host: str) -> bool:
@@ -208,11 +222,11 @@ def _not_ready(case: Case, host: str) -> list[Span]:
     return [(since, 2 * until - since + case.boot) for since, until in _joined(unable)]
 
 
-def takeover(case: Case) -> Iterator[Answer]:
+def failover(case: Case) -> Iterator[Answer]:
     """An outage is left open if it is longer than the bound, but not with the longest back-off and boot."""
-    terms, bound, acting = case.run["lease"], _term(case, "takeover_s"), list(_acting(case))
-    if not acting:
-        yield NOT_BROKEN
+    terms, deadline, working = case.run["lease"], _term(case, "takeover_s"), list(_working(case))
+    if not working:
+        yield NOT_VIOLATED
         return
     end = min(case.horizon, case.shutdown)
     steps = [op["time"] for fault in faults(case) for op in fault.ops]
@@ -220,9 +234,9 @@ def takeover(case: Case) -> Iterator[Answer]:
     not_ready = [_not_ready(case, host) for host in case.hosts("candidate")]
     gray = with_effect(case, "degraded", "names", *GRAY) or any("moved" in fault.value for fault in faults(case))
     guessed = terms.get("assumed") and not terms.get("takeover_stated")
-    for since in {until for _, until in acting if until < end}:
-        until = min([end, *(begin for begin, finish in acting if finish > since)])
-        if until - since + blur > bound:
+    for since in {until for _, until in working if until < end}:
+        until = min([end, *(begin for begin, finish in working if finish > since)])
+        if until - since + blur > deadline:
             outage = [moment for moment in moments(case) if since <= moment.since and moment.until <= until]
             ticks = (
                 Tick(
@@ -232,7 +246,7 @@ def takeover(case: Case) -> Iterator[Answer]:
                 )
                 for m in outage
             )
-            late = not gray and any(mildly_late(case, ticks, bound))
-            yield (IN_DOUBT if late else NOT_BROKEN) if guessed else BROKEN if late else OPEN
-    if max(until for _, until in acting) - blur < max([end - _term(case, "duration_s"), *steps]):
-        yield NOT_BROKEN
+            late = not gray and any(mildly_late(case, ticks, deadline))
+            yield (UNCERTAIN if late else NOT_VIOLATED) if guessed else VIOLATED if late else OPEN
+    if max(until for _, until in working) - blur < max([end - _term(case, "duration_s"), *steps]):
+        yield NOT_VIOLATED

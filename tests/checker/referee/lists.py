@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from math import inf
 from typing import NamedTuple
 
-from tests.checker.referee.answers import BROKEN, NOT_BROKEN, Answer
+from tests.checker.referee.answers import NOT_VIOLATED, VIOLATED, Answer
 from tests.checker.referee.case import Case, Op
 
 
@@ -20,7 +20,7 @@ class Step(NamedTuple):
 def linearizable(case: Case) -> Iterator[Answer]:
     ops = [op for op in case.clients if op["f"] in ("append", "read-list")]
     for key in {op["value"][0] for op in ops}:
-        yield NOT_BROKEN if has_an_order([op for op in ops if op["value"][0] == key], case.run) else BROKEN
+        yield NOT_VIOLATED if has_an_order([op for op in ops if op["value"][0] == key], case.run) else VIOLATED
 
 
 def has_an_order(ops: list[Op], run: Op) -> bool:

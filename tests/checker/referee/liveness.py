@@ -7,7 +7,7 @@ from functools import lru_cache
 from itertools import groupby, pairwise
 from math import inf
 
-from tests.checker.referee.answers import BROKEN, HELD, IN_DOUBT, NOT_BROKEN, NOT_HELD, OPEN, Answer
+from tests.checker.referee.answers import HELD, NOT_HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer
 from tests.checker.referee.case import ATTEMPTS, LIFE, SECOND, Case, Op, Span, earliest, latest
 from tests.checker.referee.faults import GRAY, Facts, faults, periods, steps, with_effect
 from tests.checker.referee.members import Hosts
@@ -65,7 +65,7 @@ def _is_brief(case: Case, since: float, until: float) -> bool:
         (a["time"], b["time"])
         for fault in faults(case)
         for a, b in fault.steps[:1]
-        if b["type"] != "fail" and (fault.is_large() or not (fault.effects or fault.met_nothing))
+        if b["type"] != "fail" and (fault.is_large() or not (fault.effects or fault.had_no_effect))
     ]
     cut_short = any(begin <= until and since <= end for begin, end in [*starts, *case.phases("end")])
     wrote = any(since <= time <= since + case.detection for time in _acks(case))
@@ -85,45 +85,45 @@ def _unless_witnessed(case: Case, wait: Wait) -> Answer:
         or any(since <= time <= until for time in _acks(case))
         or any(fact[0] == "follows" for tick in wait for fact in tick.moment.may)
     )
-    return NOT_HELD if witnessed else BROKEN
+    return NOT_HELD if witnessed else VIOLATED
 
 
 def _may_be_known_limit(case: Case, wait: Wait) -> bool:
     limits = [(one["kind"], one.get("shape"), one.get("port")) for one in case.run.get("known_limits", ())]
     return any(
-        (fault.kind, fault.value.get("shape"), fault.value.get("port")) in limits
+        (fault.type, fault.value.get("shape"), fault.value.get("port")) in limits
         for fault in faults(case)
         if fault.since <= wait[-1].moment.until and wait[0].moment.since <= fault.until
     )
 
 
-def _in_doubt(case: Case, wait: Wait) -> Answer:
+def _uncertain(case: Case, wait: Wait) -> Answer:
     """What a harsh wait counts as.  The mild clock of the referee stops for the whole period of a standstill."""
     stood_still = any(p.stood_still and within(tick.moment, [p.may]) for p in periods(case) for tick in wait)
-    return OPEN if stood_still else NOT_BROKEN if _may_be_known_limit(case, wait) else IN_DOUBT
+    return OPEN if stood_still else NOT_VIOLATED if _may_be_known_limit(case, wait) else UNCERTAIN
 
 
 def convergence(case: Case) -> Iterator[Answer]:
     yield from (_unless_witnessed(case, wait) for wait in _outages(case, MILD, gray=False))
-    yield from (_in_doubt(case, wait) for reading in HARSH for wait in _outages(case, reading, gray=False))
+    yield from (_uncertain(case, wait) for reading in HARSH for wait in _outages(case, reading, gray=False))
     yield from (_recovery(case, names) for names in RECOVERIES)
     yield from (_boots(case, host) for host in (case.voters if case.group else case.roles))
 
 
 def _recovery(case: Case, names: tuple[str, str]) -> Answer:
     if not case.phases(*names):
-        return IN_DOUBT
+        return UNCERTAIN
     since, until = case.phases(*names)[-1]
     since = max([since, *(fault.since for fault in faults(case) if fault.since < until)])
     blurred = [*(period.may for period in periods(case)), *steps(case, "ok", "info", "fail")]
-    answer = IN_DOUBT
+    answer = UNCERTAIN
     for moment in moments(case):
         due = certain(case, moment) if since <= moment.since < until else None
         if not due or due.beside or not _leaders(case, moment, MILD):
             continue
         if "everyone" in names and (due.hosts != moment.members.voters or moment.members.changing):
             continue
-        answer = NOT_BROKEN
+        answer = NOT_VIOLATED
         faulted = "everyone" in names and any(fault.at(moment.since)[1] for fault in faults(case))
         shown = all(has(moment.sure, host, "joined") and not has(moment.may, host, "assumed") for host in due.hosts)
         if shown and not faulted and not within(moment, blurred) and _leaders(case, moment, HARSH[0]):
@@ -134,17 +134,17 @@ def _recovery(case: Case, names: tuple[str, str]) -> Answer:
 def _boots(case: Case, host: str) -> Answer:
     def is_slow(*, surely: bool) -> bool:
         ticks = (
-            Tick(m, has(m.sure if surely else m.may, host, "boots"), NOBODY, not (surely and is_excused(m)))
+            Tick(m, has(m.sure if surely else m.may, host, "boots"), NOBODY, not (surely and is_explained(m)))
             for m in moments(case)
         )
         return any(length(wait) > case.boot for wait in waits(case, ticks))
 
-    def is_excused(moment: Moment) -> bool:
+    def is_explained(moment: Moment) -> bool:
         return host in moment.members.outsiders or has(moment.may, host, "down", "paused", *GRAY)
 
     if not is_slow(surely=False):
         return HELD
-    return IN_DOUBT if is_slow(surely=True) and not with_effect(case, "name", "names") else NOT_BROKEN
+    return UNCERTAIN if is_slow(surely=True) and not with_effect(case, "name", "names") else NOT_VIOLATED
 
 
 def _is_too_old(case: Case, wait: Wait) -> bool:
@@ -155,29 +155,33 @@ def _is_too_old(case: Case, wait: Wait) -> bool:
 def gray_failures(case: Case) -> Iterator[Answer]:
     for wait in _outages(case, MILD, gray=True):
         if _is_too_old(case, wait):
-            yield IN_DOUBT
+            yield UNCERTAIN
         else:
             yield OPEN if _may_be_known_limit(case, wait) else _unless_witnessed(case, wait)
     for wait in (wait for reading in HARSH for wait in _outages(case, reading, gray=True)):
         always_gray = all((due := certain(case, tick.moment)) and due.is_gray for tick in wait)
-        yield _in_doubt(case, wait) | (IN_DOUBT if always_gray else HELD)  # or else `convergence` may have it
+        yield _uncertain(case, wait) | (UNCERTAIN if always_gray else HELD)  # or else `convergence` may have it
 
 
 def stepping_down(case: Case) -> Iterator[Answer]:
-    bound = case.stepping_down
+    deadline = case.stepping_down
     for host in {op["process"] for op in case.those("state") if op["value"].get("established")}:
         alone = frozenset([host])
         mild = [Tick(m, _is_alone(case, m, host, m.sure, m.may), alone) for m in moments(case)]
         harsh = [Tick(m, _is_alone(case, m, host, m.may, m.sure), alone) for m in moments(case)]
         asked = case.run.get("complete_reports") is False and case.those("status", by=host)
-        yield from (NOT_HELD if asked else BROKEN for _ in mildly_late(case, mild, bound))
-        for wait in harshly_late(case, harsh, bound):
+        yield from (NOT_HELD if asked else VIOLATED for _ in mildly_late(case, mild, deadline))
+        for wait in harshly_late(case, harsh, deadline):
             verifying = any(within(tick.moment, steps(case, "ok", "info")) for tick in wait)
-            yield _in_doubt(case, wait) | (HELD if verifying and length(wait) <= 4 * bound else IN_DOUBT)
+            yield _uncertain(case, wait) | (HELD if verifying and length(wait) <= 4 * deadline else UNCERTAIN)
 
 
-def _is_alone(case: Case, moment: Moment, leader: str, against: Facts, excuses: Facts) -> bool:
-    if ("established", leader) not in against or not is_healthy(excuses, leader) or leader in moment.members.outsiders:
+def _is_alone(case: Case, moment: Moment, leader: str, against: Facts, allowances: Facts) -> bool:
+    if (
+        ("established", leader) not in against
+        or not is_healthy(allowances, leader)
+        or leader in moment.members.outsiders
+    ):
         return False
     complete = case.run.get("complete_reports", True) and "convergence" not in case.run.get("unjudged", ())
     lost = ["down", "paused", "stopped"] + ["absent"] * complete
@@ -186,40 +190,40 @@ def _is_alone(case: Case, moment: Moment, leader: str, against: Facts, excuses: 
 
 
 def availability(case: Case) -> Iterator[Answer]:
-    acks, bound = _acks(case), case.convergence + case.timeout
+    acks, deadline = _acks(case), case.convergence + case.timeout
     if not any(op["f"] in ATTEMPTS for op in case.clients):
         return
     if not acks:
-        yield NOT_BROKEN
+        yield NOT_VIOLATED
         return
     outages = [wait for gray in (False, True) for wait in _outages(case, MILD, gray=gray)]
     counted = [(wait[0].moment.since, wait[-1].moment.until) for wait in outages]
     unclear = case.groups or any(fault.value.get("cuts_clients") for fault in faults(case))
-    for wait in mildly_late(case, _unserved(case, MILD), bound):
+    for wait in mildly_late(case, _unserved(case, MILD), deadline):
         twice = any(within(tick.moment, counted) for tick in wait)
         yield (
             OPEN
             if twice or unclear or _may_be_known_limit(case, wait)
-            else IN_DOUBT
+            else UNCERTAIN
             if _is_too_old(case, wait)
-            else BROKEN
+            else VIOLATED
         )
     busy = "client_timeout_s" in case.run
     failures = [time for invoke, op in _failed(case) for time in (invoke["time"], op["time"])]
-    for wait in (wait for reading in HARSH for wait in harshly_late(case, _unserved(case, reading), bound)):
+    for wait in (wait for reading in HARSH for wait in harshly_late(case, _unserved(case, reading), deadline)):
         if busy and not unclear and not any(within(tick.moment, counted) for tick in wait):
-            yield _in_doubt(case, wait)
+            yield _uncertain(case, wait)
         elif busy or any(wait[0].moment.since <= time <= wait[-1].moment.until for time in failures):
-            yield _in_doubt(case, wait) | HELD
+            yield _uncertain(case, wait) | HELD
     for since, until in (span for names in RECOVERIES for span in case.phases(*names)):
         last = max((time for time in acks if since <= time <= until), default=None)
         if (
             (busy and last is None)
             or case.is_cut_off
             or (unclear and failures)
-            or any((last or since - bound) <= time <= until for time in failures)
+            or any((last or since - deadline) <= time <= until for time in failures)
         ):
-            yield NOT_BROKEN
+            yield NOT_VIOLATED
 
 
 def _unserved(case: Case, reading: str) -> Iterator[Tick]:
@@ -280,16 +284,16 @@ def _trying(case: Case, servers: Hosts) -> list[Span]:
 def catch_up(case: Case) -> Iterator[Answer]:
     """The referee only acquits: a violation takes two misses that are more than a bound apart."""
     since = min((since for since, _ in case.phases(*RECOVERIES[1])), default=inf)
-    unjudged = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
+    unchecked = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
     for host in case.roles:
         misses = [
             ((invoke or op)["time"], op["time"])
             for invoke, op in case.calls("read", "read-all", "connect")
             if op.get("server") == host and op["time"] >= since
-            if op["type"] != "ok" or (op["value"][1] is None if op["f"] == "read" else unjudged)
+            if op["type"] != "ok" or (op["value"][1] is None if op["f"] == "read" else unchecked)
         ]
         finals = [op["type"] for _, op in case.calls("read-all") if op.get("server") == host and op["time"] >= since]
         if misses and misses[-1][1] - misses[0][0] > max(case.convergence + case.timeout, 10 * SECOND):
             yield OPEN
-        elif misses and (unjudged or set(finals) != {"ok"}):
-            yield NOT_BROKEN
+        elif misses and (unchecked or set(finals) != {"ok"}):
+            yield NOT_VIOLATED

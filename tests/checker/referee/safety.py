@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from itertools import combinations, groupby
 from typing import Any
 
-from tests.checker.referee.answers import BROKEN, HELD, IN_DOUBT, NOT_BROKEN, NOT_HELD, OPEN, Answer
+from tests.checker.referee.answers import HELD, NOT_HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer
 from tests.checker.referee.case import LIFE, SECOND, Case, Op, earliest, latest
 from tests.checker.referee.faults import faults
 from tests.checker.referee.members import changes
@@ -71,12 +71,12 @@ def unique_leader(case: Case) -> Iterator[Answer]:
     recounted = any(op["value"].get("recounted") for op in case.those("state"))
     named = [op for op in claims if "epoch" in op["value"] and not op["value"].get("epoch_inferred")]
     if recounted or named != claims:
-        yield NOT_BROKEN
+        yield NOT_VIOLATED
     for one, two in combinations(named, 2):
         if one["value"]["epoch"] != two["value"]["epoch"]:
             continue
         if one["process"] != two["process"]:
-            yield NOT_HELD if recounted else BROKEN
+            yield NOT_HELD if recounted else VIOLATED
         elif case.run.get("faults_known") is not False and not _may_resume(case, one, two):
             yield case.by_order_of(one["process"])
 
@@ -125,10 +125,10 @@ def _lost_vote(one: Op, two: Op) -> bool:
 def epochs(case: Case) -> Iterator[Answer]:
     reporting = {op["process"] for op in case.those("state", "started") if op["value"].keys() & EPOCHS}
     if not reporting:
-        yield NOT_BROKEN
+        yield NOT_VIOLATED
     for op in case.those("state", "started"):
         if op["value"].get("current_epoch", 0) > op["value"].get("accepted_epoch", 2**64):
-            yield BROKEN
+            yield VIOLATED
     for one, two, since in _pairs(case):
         if two["f"] != "stored" and (one["f"] != "stored" or "started" in since) and _fell(one["value"], two["value"]):
             yield _forgotten(case, one, since)
@@ -186,9 +186,9 @@ def leader_history(case: Case) -> Iterator[Answer]:
             quorums = _quorums(case, [op], {case.sids[host], *acks} - ahead)
             if ahead and True in _quorums(case, [op], acks) and False in quorums:
                 unsure = True in quorums or changes(case).at(op["time"]).changing
-                yield OPEN if unsure else BROKEN if _established([op]) else case.by_silence_of(host)
+                yield OPEN if unsure else VIOLATED if _established([op]) else case.by_silence_of(host)
     if has_acks and not has_histories:
-        yield NOT_BROKEN
+        yield NOT_VIOLATED
 
 
 def _is_vote_for(sid: int, vote: Op | None, state: Op) -> bool:
@@ -212,7 +212,7 @@ def evidence(case: Case) -> Iterator[Answer]:
             shown = [sid for sid, _, _ in _shown(led, kind)]
             quorums = _quorums(case, led, voters if kind == "votes" else shown)
             if due and False in quorums:
-                lacking = case.by_silence_of(host) | (IN_DOUBT if _may_lack_time(case, due[0]) else frozenset())
+                lacking = case.by_silence_of(host) | (UNCERTAIN if _may_lack_time(case, due[0]) else frozenset())
                 yield OPEN if True in quorums else lacking if _is_strict(case.run) else lacking | HELD
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from math import inf
 
-from tests.checker.referee.answers import BROKEN, IN_DOUBT, NOT_BROKEN, NOT_HELD, OPEN, Answer
+from tests.checker.referee.answers import NOT_HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer
 from tests.checker.referee.case import Case, Op
 from tests.checker.referee.members import changes
 
@@ -59,24 +59,24 @@ def durability(case: Case) -> Iterator[Answer]:
     tried, failed = _creates(case, "invoke", "ok", "fail", "info"), _creates(case, "fail")
     finals = {op["index"]: invoke["index"] for invoke, op in _final_reads(case)}
     if _lost(case):
-        yield BROKEN
+        yield VIOLATED
     for op in case.clients:
         for value in _returned(op):
             if op["f"] == "read" and value != op["value"][0]:
-                yield BROKEN
+                yield VIOLATED
             elif value not in tried or tried[value]["index"] > op["index"]:
-                yield IN_DOUBT if case.lines_missing else BROKEN
+                yield UNCERTAIN if case.lines_missing else VIOLATED
             if value in failed and (
                 not case.run.get("dirty_reads") or finals.get(op["index"], 0) > failed[value]["index"]
             ):
-                yield BROKEN
+                yield VIOLATED
     answered = {op["server"] for _, op in _final_reads(case)}
     if case.run.get("leader_reads") and len(answered) == 1:
         answered |= {op["server"] for _, op in _final_reads(case, "fail")}
     if _final_reads(case) and [op["value"]["phase"] for op in case.file if op["f"] == "phase"][-1] not in FINAL:
-        yield NOT_BROKEN
+        yield NOT_VIOLATED
     if not _creates(case, "ok") or not answered or changes(case).at(inf).sure_voters - answered:
-        yield IN_DOUBT if case.clients else NOT_BROKEN
+        yield UNCERTAIN if case.clients else NOT_VIOLATED
 
 
 def _is_ambiguous(case: Case, invoke: Op) -> bool:
@@ -97,4 +97,4 @@ def linearizable_reads(case: Case) -> Iterator[Answer]:
             ):
                 yield OPEN
             elif missed:
-                yield IN_DOUBT if missed <= lost else NOT_HELD if missed & lost or case.lines_missing else BROKEN
+                yield UNCERTAIN if missed <= lost else NOT_HELD if missed & lost or case.lines_missing else VIOLATED

@@ -24,8 +24,8 @@ Wait = list[Tick]
 
 
 def waits(case: Case, ticks: Iterable[Tick]) -> Iterator[Wait]:
-    judged = (tick for tick in ticks if case.first <= tick.moment.since < case.horizon)
-    return (list(wait) for duty, wait in groupby(judged, lambda tick: tick.duty) if duty)
+    checked = (tick for tick in ticks if case.first <= tick.moment.since < case.horizon)
+    return (list(wait) for duty, wait in groupby(checked, lambda tick: tick.duty) if duty)
 
 
 def within(moment: Moment, spans: Iterable[Span]) -> bool:
@@ -36,13 +36,13 @@ def length(ticks: Iterable[Tick]) -> float:
     return sum(tick.moment.until - tick.moment.since for tick in ticks if tick.runs)
 
 
-def grown(case: Case, wait: Wait, bound: float) -> float:
+def grown(case: Case, wait: Wait, deadline: float) -> float:
     def added(moment: Moment) -> float:
         most = {name: max((size[name] for size in moment.small), default=0) for name in ("loss", "delay_s", "drift")}
-        return SECOND * (most["loss"] > 0) + ns(20 * most["delay_s"]) + most["drift"] * bound
+        return SECOND * (most["loss"] > 0) + ns(20 * most["delay_s"]) + most["drift"] * deadline
 
     allowed = [span for hosts, span in allowances(case) if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
-    return bound + max(added(tick.moment) for tick in wait) + length(t for t in wait if within(t.moment, allowed))
+    return deadline + max(added(tick.moment) for tick in wait) + length(t for t in wait if within(t.moment, allowed))
 
 
 def is_unobserved(case: Case) -> bool:
@@ -51,7 +51,7 @@ def is_unobserved(case: Case) -> bool:
     return not contenders.isdisjoint([*case.silent, *case.end.get("hindered", ())])
 
 
-def mildly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wait]:
+def mildly_late(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
     """The waits that exceed the bound even in the mild reading."""
     for wait in () if is_unobserved(case) else waits(case, ticks):
         starved = [period for period in periods(case) if period.host in wait[0].hosts]
@@ -59,14 +59,14 @@ def mildly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wai
         stops = [period.may for period in starved] + steps(case, "fail")
         unheard = {("unheard", host) for host in case.voters}
         cut = (t._replace(duty=not (within(t.moment, stalls) or unheard & t.moment.may)) for t in wait)
-        for part in waits(case, cut) if length(wait) > bound else ():
+        for part in waits(case, cut) if length(wait) > deadline else ():
             clock = [tick._replace(runs=tick.runs and not within(tick.moment, stops)) for tick in part]
-            most = grown(case, part, bound)
+            most = grown(case, part, deadline)
             if length(clock) > most + explained_by_cpu_waits(case, clock, most):
                 yield part
 
 
-def explained_by_cpu_waits(case: Case, wait: Wait, bound: float) -> float:
+def explained_by_cpu_waits(case: Case, wait: Wait, deadline: float) -> float:
     """The time that the hosts lost by waiting for a CPU, and one more bound for each stall."""
     reports = [op for op in case.those("cpu-wait") if op["process"] in wait[0].hosts]
 
@@ -85,19 +85,19 @@ def explained_by_cpu_waits(case: Case, wait: Wait, bound: float) -> float:
             stretches[-1] += lost
         elif ticks[-1].moment.until - ticks[0].moment.since >= SECOND / 10:  # a shorter break ends no stall
             stretches.append(0.0)
-    return explained + bound * len([lost for lost in stretches if lost > 0 and lost >= case.detection])
+    return explained + deadline * len([lost for lost in stretches if lost > 0 and lost >= case.detection])
 
 
-def harshly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wait]:
+def harshly_late(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
     """The waits that exceed the bound in the harsh reading."""
     for wait in waits(case, ticks):
-        if length(wait) <= bound or length(wait) <= (most := grown(case, wait, bound)):
+        if length(wait) <= deadline or length(wait) <= (most := grown(case, wait, deadline)):
             continue
         suspended = [period for period in periods(case) if period.host in wait[0].hosts and period.stood_still]
         stalls = [period.stalled for period in suspended if period.delay >= case.detection]
         stops = [period.known for period in suspended] + steps(case, "ok", "fail", "info")
         parts = waits(case, (tick._replace(duty=not within(tick.moment, stalls)) for tick in wait))
         clocks = [length(tick for tick in part if not within(tick.moment, stops)) for part in parts]
-        excused = length(tick for tick in wait if within(tick.moment, stops))
-        if max([*clocks, excused, length(wait) / 3]) > most:
+        explained = length(tick for tick in wait if within(tick.moment, stops))
+        if max([*clocks, explained, length(wait) / 3]) > most:
             yield wait

@@ -35,11 +35,13 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
 def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None:
     """Count runs until one of this target has failed.  Returns the last job that waits."""
     while (job := state.next_run("lab:3").job).target != target:
-        state.count(job, JobOutcome(valid=1))
-    outcome = JobOutcome(invalid=1)
-    signature = Signature(str(catalog.promise_of(code)), code, target)
-    promises = [str(catalog.promise_of(other)) for other in also]
-    outcome.failed(Failure(signature, "it broke", job.seed, 1.0, promises, f"runs/{job.id}/x", codes=[code, *also]))
+        state.count(job, JobOutcome(passed=1))
+    outcome = JobOutcome(failed=1)
+    signature = Signature(str(catalog.guarantee_of(code)), code, target)
+    guarantees = [str(catalog.guarantee_of(other)) for other in also]
+    outcome.add_failure(
+        Failure(signature, "it broke", job.seed, 1.0, guarantees, f"runs/{job.id}/x", codes=[code, *also])
+    )
     state.count(job, outcome)
     return state.waiting[-1].job if state.waiting else None
 
@@ -80,7 +82,7 @@ def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], 
 
 
 @pytest.mark.parametrize(
-    ("target", "broken", "covered"),
+    ("target", "violated", "covered"),
     [
         ("etcd", ("vote-forgotten",), True),
         ("etcd", ("vote-forgotten", "lost-write"), False),
@@ -90,11 +92,11 @@ def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], 
     ],
 )
 def test_one_bug_is_shrunk_once_unless_it_does_worse(
-    state: CampaignState, target: str, broken: tuple[str, ...], covered: bool
+    state: CampaignState, target: str, violated: tuple[str, ...], covered: bool
 ) -> None:
     fail(state, "etcd", "epoch-decreased", "vote-forgotten")
     finish(state)
-    job = fail(state, target, *broken)
+    job = fail(state, target, *violated)
     assert job is not None
     skipped = host_shrink.reason_to_skip(job, state.totals, PLAN, 600)
     assert (skipped and (skipped.status, skipped.covered_by)) == (("covered", "g1") if covered else None)

@@ -61,7 +61,7 @@ def parent_of(pid: int) -> int:
     return int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
 
 
-def storm(campaign: Path) -> list[Path]:
+def histories_in_fault_phase(campaign: Path) -> list[Path]:
     """Histories of runs that are in their storm."""
     histories = campaign.glob("runs/*/*/2*/history.jsonl")
     return [path for path in histories if b'{"phase":"storm"}' in path.read_bytes()]
@@ -88,12 +88,12 @@ def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborte
     process = start_campaign(tmp_path / "short.toml", "--results", results, "--for", "1h", log=log)
     try:
         campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
-        created = killed(process, campaign, lambda: len(storm(campaign)) >= 2)
+        created = killed(process, campaign, lambda: len(histories_in_fault_phase(campaign)) >= 2)
     finally:
         process.kill()
     assert len(created) == 2
     until(lambda: not any(directory.exists() for directory in created), "the lab's supervisor swept it")
-    for history in storm(campaign):
+    for history in histories_in_fault_phase(campaign):
         check(history)  # it can be read, up to the cut
 
     process = start_campaign("--resume", campaign, "--for", "1h", log=log)
@@ -118,7 +118,7 @@ def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborte
     until(lambda: not children(campaign), "nothing is left")
 
 
-def test_a_system_whose_program_is_missing_is_refused_before_the_night(tmp_path: Path) -> None:
+def test_a_system_whose_program_is_missing_is_refused_before_it_starts(tmp_path: Path) -> None:
     toy = tmp_path / "toy.toml"
     toy.write_text(USURPER.read_text().replace("exec python3", "exec no-such-program"))
     refused = onethrone("campaign", "--system", toy, "--hosts", "lab:3", "--results", tmp_path / "results", code=254)

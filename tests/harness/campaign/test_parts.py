@@ -29,7 +29,7 @@ from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
-from tests.checker.story import Story
+from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import make_job
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
@@ -37,39 +37,43 @@ from tests.support.paths import HISTORIES
 # ---- coverage --------------------------------------------------------------------------------------------------------
 
 
-def read(story: Story, tmp_path: Path) -> Coverage:
-    return coverage.read_history(story.write(tmp_path / "history.jsonl"))
+def read(builder: HistoryBuilder, tmp_path: Path) -> Coverage:
+    return coverage.read_history(builder.write(tmp_path / "history.jsonl"))
 
 
-def hit(story: Story, kind: str, target: str, *, at: float, until: float, effects: list[Any], **value: Any) -> None:
+def hit(
+    builder: HistoryBuilder, fault_type: str, target: str, *, at: float, until: float, effects: list[Any], **value: Any
+) -> None:
     """A fault as the nemesis tells it: aimed by a word, and verified."""
     messages = {"fault": f"f{at:g}", "hosts": [target], "targets": [target], "effects": effects, **value}
     for type_, step, when in (("invoke", "start", at), ("ok", "start", at + 0.01), ("invoke", "stop", until)):
         evidence = {"evidence": {target: {"seen": True}}} if type_ == "ok" else {}
-        story.add("nemesis", type_, kind, messages | {"step": step} | evidence, at=when)
-    story.add("nemesis", "ok", kind, messages | {"step": "stop", "effects": []}, at=until + 0.01)
+        builder.add("nemesis", type_, fault_type, messages | {"step": step} | evidence, at=when)
+    builder.add("nemesis", "ok", fault_type, messages | {"step": "stop", "effects": []}, at=until + 0.01)
 
 
 @pytest.fixture
-def killed() -> Story:
+def killed() -> HistoryBuilder:
     """n3 leads, is killed, and n2 is established 0.79 s after."""
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    hit(story, "kill", "n3", at=2.0, until=5.0, effects=[{"down": ["n3"]}], reason="leader")
-    story.stopped("n3", at=2.005)
-    story.state("n1", at=2.2)
-    story.state("n2", at=2.2)
-    story.elect("n2", epoch=2, at=2.75, voters="n1 n2")
-    return story
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    hit(builder, "kill", "n3", at=2.0, until=5.0, effects=[{"down": ["n3"]}], reason="leader")
+    builder.stopped("n3", at=2.005)
+    builder.state("n1", at=2.2)
+    builder.state("n2", at=2.2)
+    builder.elect("n2", epoch=2, at=2.75, voters="n1 n2")
+    return builder
 
 
-def test_a_fault_is_counted_by_its_word(killed: Story, tmp_path: Path) -> None:
+def test_a_fault_is_counted_by_its_word(killed: HistoryBuilder, tmp_path: Path) -> None:
     result = read(killed, tmp_path)
     assert result.faults == {"kill": {"leader": 1}}
     assert result.epochs == 2
 
 
-def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed: Story, tmp_path: Path) -> None:
+def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(
+    killed: HistoryBuilder, tmp_path: Path
+) -> None:
     result = read(killed, tmp_path)
     assert result.elections["kill"].count == 1
     # From the kill's verification to the moment that n1 follows n2 in broadcast.
@@ -78,20 +82,20 @@ def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed
 
 
 def test_what_was_not_verified_covers_nothing(tmp_path: Path) -> None:
-    story = Story(3)
+    builder = HistoryBuilder(3)
     messages = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"paused": ["n1"]}]}
-    story.add("nemesis", "invoke", "pause", messages, at=1.0)
-    story.add("nemesis", "fail", "pause", messages, at=1.1)
-    result = read(story, tmp_path)
+    builder.add("nemesis", "invoke", "pause", messages, at=1.0)
+    builder.add("nemesis", "fail", "pause", messages, at=1.1)
+    result = read(builder, tmp_path)
     assert result.faults == {}
     assert result.refused == {"pause": 1}
 
 
 def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
-    story = Story(3)
+    builder = HistoryBuilder(3)
     reason = "leader (nobody leads: a random one)"
-    hit(story, "pause", "n1", at=1.0, until=2.0, effects=[{"paused": ["n1"]}], reason=reason)
-    assert read(story, tmp_path).faults == {"pause": {"a substitute": 1}}
+    hit(builder, "pause", "n1", at=1.0, until=2.0, effects=[{"paused": ["n1"]}], reason=reason)
+    assert read(builder, tmp_path).faults == {"pause": {"a substitute": 1}}
 
 
 @given(st.lists(st.floats(1, 1e6), min_size=1, max_size=60), st.floats(0.01, 1))
@@ -182,7 +186,7 @@ def test_a_damaged_journal_is_refused_clearly_with_the_line_and_what_to_do(
     tmp_path: Path, line: str, reason: str
 ) -> None:
     state = CampaignJournal(tmp_path)
-    state.write("session", pid=1, length_s=1.0, kinds={})
+    state.write("session", pid=1, length_s=1.0, fault_types={})
     state.write("plan", job=msgspec.to_builtins(make_job(1)))
     state.write("begin", id="h00001", pid=1)
     state.close()
@@ -207,7 +211,7 @@ def test_only_the_time_that_controllers_were_at_it_counts() -> None:
 # ---- retention -------------------------------------------------------------------------------------------------------
 
 
-def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> None:
+def test_a_passing_run_is_made_small_and_can_still_be_checked(tmp_path: Path) -> None:
     history = Path("tests/histories/good-run.jsonl").read_bytes()
     (tmp_path / "history.jsonl").write_bytes(history)
     kept = {"plan.toml", "thing.toml", "schedule.json", "results.json", "report.html"}
@@ -280,12 +284,12 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
 def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_is_lost(tmp_path: Path) -> None:
     (tmp_path / "campaign.toml").write_text(CampaignPlan().to_toml())
     state = CampaignJournal(tmp_path)
-    state.write("session", pid=1, length_s=9, kinds={})
+    state.write("session", pid=1, length_s=9, fault_types={})
     for number in (1, 2):
         job = make_job(number)
         folder = tmp_path / "runs" / job.id
         folder.mkdir(parents=True)
-        outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}})), folder)
+        outcomes.save(JobOutcome(passed=1, coverage=Coverage(faults={"kill": {"leader": 2}})), folder)
         write_run(state, job, valid=1)
         once = results.read(tmp_path).outcomes
         assert once.of("plain").coverage.faults == {"kill": {"leader": 2 * number}}

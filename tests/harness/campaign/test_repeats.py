@@ -19,7 +19,7 @@ from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report
 from onethrone.harness.campaign.state import CampaignState
-from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, first_run, judged
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run
 from tests.support.paths import HISTORIES
 
 
@@ -29,7 +29,7 @@ def history(name: str = "good-run", **end: Any) -> str:
     return "".join(f"{json.dumps(op)}\n" for op in [*ops, last | {"value": last["value"] | end}])
 
 
-GOOD, BROKEN = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
+GOOD, VIOLATED = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
 HINDERED = history(hindered={"n1": "its port is closed"})
 CUT_OFF = "".join(GOOD.splitlines(keepends=True)[:-1])
 _EXIT = {"process": "n1", "f": "stopped", "value": {"pid": 7}}
@@ -44,30 +44,32 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
     opened.close()
 
 
-@pytest.mark.parametrize(("text", "counts"), [(history(complete=False), False), (BROKEN, True)], ids=["", "broken"])
-def test_an_aborted_run_adds_to_no_sum_unless_it_broke_a_promise(state: CampaignState, text: str, counts: bool) -> None:
-    judged(state, first_run(state), text, "aborted")
+@pytest.mark.parametrize(("text", "counts"), [(history(complete=False), False), (VIOLATED, True)], ids=["", "violated"])
+def test_an_aborted_run_adds_to_no_sum_unless_it_violated_a_guarantee(
+    state: CampaignState, text: str, counts: bool
+) -> None:
+    finish_run(state, first_run(state), text, "aborted")
     total, covered = state.totals.overall, read_results(state.folder).outcomes.of("plain").coverage
     figures = (total.longest.leaderless_s, total.longest.boot_s, total.seconds, covered.verified(), covered.epochs)
     assert list(map(bool, figures)) == [counts] * len(figures)
 
 
-def test_a_night_is_unknown_only_until_one_run_has_judged_a_failover(state: CampaignState) -> None:
+def test_a_campaign_is_inconclusive_only_until_one_run_has_checked_a_failover(state: CampaignState) -> None:
     first, rest = GOOD.split("\n", 1)
     op = json.loads(first)
     op["value"] |= {"default_faults": True, "unjudged": ["convergence"]}
-    judged(state, first_run(state), f"{json.dumps(op)}\n{rest}", "complete")
-    (doubt,) = decide(PLAN_OF_ONE, state.totals).doubts
-    assert "add convergence = " in doubt
-    judged(state, first_run(state), GOOD, "complete")
+    finish_run(state, first_run(state), f"{json.dumps(op)}\n{rest}", "complete")
+    (reason,) = decide(PLAN_OF_ONE, state.totals).inconclusive
+    assert "add convergence = " in reason
+    finish_run(state, first_run(state), GOOD, "complete")
     assert decide(PLAN_OF_ONE, state.totals).valid is True
 
 
-def test_a_run_that_was_aborted_before_its_first_op_is_not_unknown(state: CampaignState) -> None:
+def test_a_run_that_was_aborted_before_its_first_op_is_not_inconclusive(state: CampaignState) -> None:
     job = first_run(state)
     (run := state.folder / "runs" / job.id / job.id / "20261201T220000Z").mkdir(parents=True)
     (run / "history.jsonl").touch()
-    assert judged(state, job, "", "aborted").word == "aborted"
+    assert finish_run(state, job, "", "aborted").word == "aborted"
 
 
 @pytest.mark.parametrize(
@@ -83,7 +85,7 @@ def test_a_run_that_was_aborted_before_its_first_op_is_not_unknown(state: Campai
         (history(complete=False), "complete", {}, 0),
         (SERVER_EXITED, "failed", {}, 0),
         (HINDERED, "aborted", {}, 0),
-        (BROKEN, "complete", {}, 0),
+        (VIOLATED, "complete", {}, 0),
         (GOOD, "complete", {}, 0),
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 9 else "",
@@ -91,53 +93,53 @@ def test_a_run_that_was_aborted_before_its_first_op_is_not_unknown(state: Campai
 def test_a_run_is_repeated_only_if_the_system_is_not_to_blame(
     state: CampaignState, text: str, how: str, printed: dict[str, Any], repeats: int
 ) -> None:
-    judged(state, first_run(state), text, how, **printed)
+    finish_run(state, first_run(state), text, how, **printed)
     assert sum(bool(each.job.repeats) for each in state.waiting) == repeats
 
 
 @pytest.mark.parametrize(
     ("text", "valid", "word", "tag"),
-    [(GOOD, True, "valid", None), (BROKEN, False, "invalid", "failure")],
-    ids=["valid", "invalid"],
+    [(GOOD, True, "passed", None), (VIOLATED, False, "failed", "failure")],
+    ids=["passed", "failed"],
 )
 def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     state: CampaignState, text: str, valid: object, word: str, tag: str | None
 ) -> None:
     first = first_run(state)
-    judged(state, first, HINDERED)
+    finish_run(state, first, HINDERED)
     assert decide(state.plan, state.totals).valid == "unknown"
     report.write(state.folder)  # an early report, whose sums the last one goes on from
     repeat = state.waiting.pop().job
     assert msgspec.structs.replace(repeat, id=first.id, repeats="", attempt=1) == first
-    judged(state, repeat, text)
+    finish_run(state, repeat, text)
     assert not any(each.job.is_run for each in state.waiting), "there is no second repeat"
 
     report.write(state.folder)
     summary = json.loads((state.folder / "summary.json").read_bytes())
     assert (summary["valid"], summary["runs"]["runs"], summary["runs"][word]) == (valid, 1, 1)
     assert [(each["id"], each["by"], each["result"]) for each in summary["repeats"]] == [(first.id, repeat.id, word)]
-    assert first.id not in [each["id"] for each in summary["unknowns"]]
+    assert first.id not in [each["id"] for each in summary["inconclusive_runs"]]
     cases = ET.parse(state.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
     assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
     assert f"repeats {first.id}" in (state.folder / "report.html").read_text()
     assert f"{repeat.id} repeated it, and is {word}" in markdown.markdown(read_results(state.folder))
 
 
-@pytest.mark.parametrize(("last", "valid"), [(GOOD, True), (HINDERED, "unknown")], ids=["valid", "unknown"])
+@pytest.mark.parametrize(("last", "valid"), [(GOOD, True), (HINDERED, "unknown")], ids=["passed", "unknown"])
 def test_a_seed_gets_three_attempts_and_only_the_last_counts(state: CampaignState, last: str, valid: object) -> None:
-    judged(state, first_run(state), HINDERED)
-    judged(state, state.waiting.pop().job, HINDERED)
-    judged(state, state.waiting.pop().job, last)
+    finish_run(state, first_run(state), HINDERED)
+    finish_run(state, state.waiting.pop().job, HINDERED)
+    finish_run(state, state.waiting.pop().job, last)
     assert (state.waiting, state.totals.overall.runs, decide(state.plan, state.totals).valid) == ([], 1, valid)
     assert ("its port is closed" in decide(state.plan, state.totals).summary.headline) == (valid is not True)
 
 
 @pytest.mark.parametrize(("how", "printed"), [("failed", {}), ("complete", {"stood_still_s": 65.0})])
-@pytest.mark.parametrize(("text", "valid"), [(GOOD, "unknown"), (BROKEN, False)], ids=["", "broken"])
+@pytest.mark.parametrize(("text", "valid"), [(GOOD, "unknown"), (VIOLATED, False)], ids=["", "violated"])
 def test_the_violation_of_a_disturbed_run_counts_and_its_figures_do_not(
     state: CampaignState, how: str, printed: dict[str, Any], text: str, valid: object
 ) -> None:
-    judged(state, first_run(state), text, how, **printed)
+    finish_run(state, first_run(state), text, how, **printed)
     total, covered = state.totals.overall, read_results(state.folder).outcomes.of("plain").coverage
     assert not any((total.longest.leaderless_s, total.longest.boot_s, covered.verified(), covered.epochs))
     assert decide(state.plan, state.totals).valid == valid
@@ -147,7 +149,7 @@ def test_the_violation_of_a_disturbed_run_counts_and_its_figures_do_not(
     ("at_once", "others", "valid"),
     [((1, 1), 0, True), ((1, 1, 1), 8, "unknown"), ((1, 1, 1), 9, True), ((4,), 0, True)],
 )
-def test_many_lost_runs_make_the_night_unknown_unless_one_accident_lost_them(
+def test_many_lost_runs_make_the_campaign_inconclusive_unless_one_accident_lost_them(
     state: CampaignState, at_once: tuple[int, ...], others: int, valid: object
 ) -> None:
     for count in at_once:
@@ -155,16 +157,16 @@ def test_many_lost_runs_make_the_night_unknown_unless_one_accident_lost_them(
         for job in jobs:
             state.append("begin", id=job.id)
         for job in jobs:
-            judged(state, job, "", "failed")
+            finish_run(state, job, "", "failed")
     for job in [*(repeat.job for repeat in state.waiting), *(first_run(state) for _ in range(others))]:
-        state.count(job, JobOutcome(valid=1))
+        state.count(job, JobOutcome(passed=1))
     verdict = decide(state.plan, read_totals(state.folder))
     assert (verdict.valid, "it ended early" in verdict.summary.headline) == (valid, valid is not True)
 
 
 def test_an_aborted_run_is_the_next_to_run_once_and_takes_no_turn(state: CampaignState) -> None:
     first = first_run(state)
-    judged(state, first, history(complete=False), "aborted")
+    finish_run(state, first, history(complete=False), "aborted")
     assigned = dict(read_totals(state.folder).assigned)
     again = first_run(state)
     assert msgspec.structs.replace(again, id=first.id, replaces="") == first
@@ -180,9 +182,9 @@ def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
     first = first_run(state)
     if killed == "before it was planned":
         monkeypatch.setattr(state, "plan_repeats", lambda: None)
-    judged(state, first, HINDERED)
+    finish_run(state, first, HINDERED)
     if killed == "while it ran":
-        judged(state, state.waiting.pop().job, GOOD, "aborted")
+        finish_run(state, state.waiting.pop().job, GOOD, "aborted")
     state.close()
 
     controller = Controller(state.folder, PLAN_OF_ONE, 0.0, lambda _: None)
@@ -202,11 +204,11 @@ def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
     state: CampaignState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(coverage, "read_history", lambda _: 1 / 0)
-    result = judged(state, first_run(state), BROKEN)
-    assert (result.invalid, result.runs) == (1, 1)
+    result = finish_run(state, first_run(state), VIOLATED)
+    assert (result.failed, result.runs) == (1, 1)
 
 
-def test_the_morning_says_that_a_power_cut_kept_unsynced_data(state: CampaignState) -> None:
-    judged(state, first_run(state), GOOD)
-    judged(state, first_run(state), GOOD.replace('"evidence": {', '"evidence": {"n9": {"unmodeled": "io_uring"}, '))
+def test_the_campaign_report_says_that_a_power_cut_kept_unsynced_data(state: CampaignState) -> None:
+    finish_run(state, first_run(state), GOOD)
+    finish_run(state, first_run(state), GOOD.replace('"evidence": {', '"evidence": {"n9": {"unmodeled": "io_uring"}, '))
     assert "In 1 run, a power cut may have kept unsynced data" in read_totals(state.folder).overall.remarks

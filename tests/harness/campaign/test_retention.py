@@ -27,7 +27,7 @@ from tests.support.campaign_folders import PLAN_OF_ONE, failing, make_job
 RUN_BYTES = 100_000
 
 
-def night(folder: Path, runs: Iterable[JobOutcome], *waiting: Job) -> list[int]:
+def kept_runs(folder: Path, runs: Iterable[JobOutcome], *waiting: Job) -> list[int]:
     """Count these runs, of which 4 passing ones and 3 of each other sort may stay.  Returns those that did."""
     plan = msgspec.structs.replace(PLAN_OF_ONE, retention=Retention(passing=4, failing=3))
     (folder / PLAN).write_text(plan.to_toml())
@@ -39,7 +39,7 @@ def night(folder: Path, runs: Iterable[JobOutcome], *waiting: Job) -> list[int]:
             outcome.folder, outcome.bytes, outcome.coverage.epochs = f"runs/{job.id}/{job.id}/1Z", RUN_BYTES, 10
             for failure in outcome.failures:
                 failure.folder = outcome.folder
-            for problem in outcome.unknowns:
+            for problem in outcome.inconclusive_runs:
                 problem.folder = outcome.folder
             (folder / outcome.folder).mkdir(parents=True)
             outcomes.save(outcome, folder / "runs" / job.id)
@@ -49,13 +49,13 @@ def night(folder: Path, runs: Iterable[JobOutcome], *waiting: Job) -> list[int]:
 
 
 def unknown() -> JobOutcome:
-    return JobOutcome(unknown=1, unknowns=[JobProblem("too little", 7)])
+    return JobOutcome(inconclusive=1, inconclusive_runs=[JobProblem("too little", 7)])
 
 
 def test_the_runs_that_stay_are_spread_and_a_common_failure_does_not_push_out_a_rare_one(tmp_path: Path) -> None:
-    runs = [run for _ in range(10) for run in (failing("epoch-decreased"), JobOutcome(valid=1), unknown())]
+    runs = [run for _ in range(10) for run in (failing("epoch-decreased"), JobOutcome(passed=1), unknown())]
     runs[15] = failing("no-leader")
-    kept = night(tmp_path, runs)
+    kept = kept_runs(tmp_path, runs)
     failed, passed, unclear = ([n for n in kept if n % 3 == rest] for rest in (1, 2, 0))
     assert (len(failed), len(passed), len(unclear)) == (3 + 1, 4, 3)
     assert {1, 16} <= set(failed)
@@ -71,11 +71,11 @@ def test_a_run_stays_if_the_page_points_to_it_or_a_shrink_needs_it(tmp_path: Pat
     runs[3].coverage = Coverage(slowest=[SlowElection(900.0, "kill", 1.0)])
     runs[4].reported_errors = runs[7].reported_errors = [ReportedError("panic", 1, ["n1"], 0, 0, "")]
     shrink = Job("g9-shrink", "shrink", "lab:3", group="g9", run="runs/h00006/h00006/1Z")
-    assert night(tmp_path, runs, shrink) == [1, 2, 3, 4, 5, 6]
+    assert kept_runs(tmp_path, runs, shrink) == [1, 2, 3, 4, 5, 6]
 
 
 def test_a_removed_run_still_counts_and_no_output_links_to_it(tmp_path: Path) -> None:
-    kept = night(tmp_path, [run for _ in range(6) for run in (failing("two-leaders"), unknown())])
+    kept = kept_runs(tmp_path, [run for _ in range(6) for run in (failing("two-leaders"), unknown())])
     shutil.rmtree(tmp_path / ".report", ignore_errors=True)
     report.write(tmp_path)
     assert json.loads((tmp_path / "summary.json").read_bytes())["by_system"][0]["epochs"] == 120
@@ -84,9 +84,9 @@ def test_a_removed_run_still_counts_and_no_output_links_to_it(tmp_path: Path) ->
         assert {n for n in range(1, 13) if f"runs/h{n:05}" in text} == set(kept), name
 
 
-def test_the_rows_of_a_long_night_keep_its_rare_verdicts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_rows_of_a_long_campaign_keep_its_rare_verdicts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outcome_sum, "ROWS_MAX", 5)
-    night(tmp_path, [unknown(), JobOutcome(valid=1), *(failing("two-leaders") for _ in range(8))])
+    kept_runs(tmp_path, [unknown(), JobOutcome(passed=1), *(failing("two-leaders") for _ in range(8))])
     rows = results.read(tmp_path).outcomes.rows
     assert [int(row.job.id[1:]) for row in rows] == [1, 2, 8, 9, 10]
 
@@ -94,6 +94,6 @@ def test_the_rows_of_a_long_night_keep_its_rare_verdicts(tmp_path: Path, monkeyp
 def test_the_chart_over_time_has_every_run_in_a_bounded_number_of_periods() -> None:
     total = outcome_sum.SystemSum("hosts", "etcd")
     for second in range(5000):
-        total.add_verdicts(second, RunCounts(valid=1))
+        total.add_verdicts(second, RunCounts(passed=1))
     assert len(total.periods) <= outcome_sum.PERIODS_MAX
-    assert sum(runs["valid"] for runs in total.periods.values()) == 5000
+    assert sum(runs["passed"] for runs in total.periods.values()) == 5000

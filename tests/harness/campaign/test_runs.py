@@ -71,17 +71,17 @@ def campaign_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return campaign
 
 
-def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(campaign_folder: Path) -> None:
+def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_passes(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
     assert result["valid"] is False
     assert result["summary"].startswith("Invalid: onethrone with the planted bug forgets-epoch failed in ")
     (group,) = result["groups"]
     assert group["bug"] == "forgets-epoch"
-    assert group["promise"] == "epochs"
+    assert group["guarantee"] == "epochs"
     assert group["replay"]["ok"] is True
     by_target = {row["target"]: row for row in result["targets"]}
-    assert by_target["planted"]["invalid"] == group["runs"] > 0
-    assert by_target["plain"]["valid"] == by_target["plain"]["runs"] - by_target["plain"]["aborted"] > 0
+    assert by_target["planted"]["failed"] == group["runs"] > 0
+    assert by_target["plain"]["passed"] == by_target["plain"]["runs"] - by_target["plain"]["aborted"] > 0
 
 
 def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder: Path) -> None:
@@ -93,7 +93,7 @@ def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder:
 def test_what_was_covered_is_counted(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
     assert result["faults"] > 0
-    assert set(result["faults_by_kind"]) <= {"kill", "stop", "host-kill", "pause"}
+    assert set(result["faults_by_type"]) <= {"kill", "stop", "host-kill", "pause"}
     times = next(row["without_leader"] for row in result["by_system"] if row["target"] == "plain")
     assert 0 < times["median_ms"] <= times["max_ms"]
 
@@ -180,7 +180,7 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
         argv = ["--resume", campaign, "--for", "1h"]
     before = len(counted_seeds(campaign))
     process = start_campaign(*argv, log=log)
-    until(lambda: len(counted_seeds(campaign)) > before and totals(campaign).overall.invalid, "it goes on")
+    until(lambda: len(counted_seeds(campaign)) > before and totals(campaign).overall.failed, "it goes on")
     process.send_signal(signal.SIGINT)
     assert process.wait(120) == 1
     ids = [entry["id"] for entry in entries(campaign, "count")]
@@ -238,7 +238,7 @@ def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_i
     assert set(counted_seeds(latest_campaign(tmp_path / "results")).values()) == {1}
 
 
-def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(tmp_path: Path) -> None:
+def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_inconclusive(tmp_path: Path) -> None:
     hidden = "connects-for-ever"  # which no storm of crashes shows
     text = QUICK + f"ensemble.bug = '{hidden}'\n[canary]\nbug = '{hidden}'\n"
     (tmp_path / "nightly.toml").write_text(text)
@@ -247,10 +247,10 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(t
     assert code == 2
     assert result["valid"] == "unknown"
     assert result["canary"]["runs"] > result["canary"]["found"] == 0
-    assert "planted by target 'plain', was not found" in result["doubts"][1]
+    assert "planted by target 'plain', was not found" in result["inconclusive"][1]
 
 
-def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_it_is_valid(tmp_path: Path) -> None:
+def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_it_passes(tmp_path: Path) -> None:
     (tmp_path / "nightly.toml").write_text(QUICK)
     results = tmp_path / "results"
     process = start_campaign(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
@@ -315,10 +315,10 @@ def test_bad_words_are_refused_in_one_line(
     changed.mkdir()
     begun.mkdir()
     (begun / "campaign.toml").write_text(QUICK)
-    (begun / "campaign.jsonl").write_text('{"at":1,"what":"session","kinds":{}}\n')
+    (begun / "campaign.jsonl").write_text('{"at":1,"what":"session","fault_types":{}}\n')
     (changed / "campaign.toml").write_text(SAVED)
     (changed / "campaign.jsonl").write_text(
-        '{"at":1,"what":"session","kinds":{}}\n{"at":2,"what":"count","id":"s1","runs":{}}\n'
+        '{"at":1,"what":"session","fault_types":{}}\n{"at":2,"what":"count","id":"s1","runs":{}}\n'
     )
     code, stderr = told(capsys, *(word.format(tmp=tmp_path) for word in words))
     assert code == 254

@@ -15,7 +15,7 @@ from onethrone.harness.report.outputs.ci_files import CiFiles
 from tests.support.paths import HISTORIES
 from tests.support.simulations import short_run
 
-GOOD, BAD = HISTORIES / "good-bounds-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
+GOOD, BAD = HISTORIES / "good-deadlines-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
 JUNIT, SUMMARY = Path("out/junit.xml"), Path("out/summary.md")
 FILES = ("--junit", JUNIT, "--summary", SUMMARY)
 VERDICT = "the run is valid"
@@ -44,14 +44,14 @@ def outcomes() -> dict[str, str]:
     return tags
 
 
-def test_a_valid_run_passes_and_skips_what_was_not_judged() -> None:
+def test_a_passing_run_has_no_failure_and_skips_what_was_not_checked() -> None:
     assert onethrone("check", GOOD, *FILES) == 0
     assert set(outcomes().values()) == {"passed", "skipped"}
     assert (outcomes()[VERDICT], outcomes()["unique-leader"]) == ("passed", "passed")
-    assert SUMMARY.read_text().splitlines()[0].endswith(": valid")
+    assert SUMMARY.read_text().splitlines()[0].endswith(": passed")
 
 
-def test_a_broken_promise_fails_with_its_story() -> None:
+def test_a_violated_guarantee_fails_with_its_explanation() -> None:
     assert onethrone("check", BAD, *FILES) == 1
     assert [name for name, tag in outcomes().items() if tag == "failure"] == [VERDICT, "unique-leader"]
     assert f"again: onethrone check {BAD}" in ET.parse(JUNIT).findtext(".//failure", "")
@@ -59,7 +59,7 @@ def test_a_broken_promise_fails_with_its_story() -> None:
     assert "### What happened" in SUMMARY.read_text()
 
 
-def test_an_unknown_run_is_an_error() -> None:
+def test_an_inconclusive_run_is_an_error() -> None:
     Path("cut.jsonl").write_text("".join(GOOD.read_text().splitlines(keepends=True)[:-1]))
     assert onethrone("check", "cut.jsonl", *FILES) == 2
     assert outcomes()[VERDICT] == "error"
@@ -67,10 +67,10 @@ def test_an_unknown_run_is_an_error() -> None:
     assert "### Not shown" in SUMMARY.read_text()
 
 
-def test_a_valid_history_does_not_pass_if_the_harness_failed() -> None:
+def test_a_clean_history_does_not_pass_if_the_harness_failed() -> None:
     CiFiles(JUNIT, SUMMARY).write_run(GOOD, check(GOOD), "n1 is still cut off \x00 <b>\n# @all")
     assert outcomes()[VERDICT] == "error"
-    assert [line for line in SUMMARY.read_text().splitlines() if line.startswith("#")][-1].endswith(": unknown")
+    assert [line for line in SUMMARY.read_text().splitlines() if line.startswith("#")][-1].endswith(": inconclusive")
 
 
 @pytest.mark.parametrize("command", [("check", "missing"), ("run", "--hosts", "lab:0"), ("simulate", "--bug", "?")])
@@ -79,7 +79,7 @@ def test_an_error_replaces_the_junit_file_and_is_appended_to_the_summary(command
     assert onethrone(*command, *FILES) == 254
     assert outcomes() == {VERDICT: "error"}
     assert command[-1] in ET.parse(JUNIT).findtext(".//error", "")
-    assert [line.split()[-1] for line in SUMMARY.read_text().splitlines() if line[:3] == "## "] == ["valid", "verdict"]
+    assert [line.split()[-1] for line in SUMMARY.read_text().splitlines() if line[:3] == "## "] == ["passed", "verdict"]
 
 
 def test_a_command_that_is_killed_leaves_no_passing_file() -> None:

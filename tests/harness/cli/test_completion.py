@@ -96,11 +96,11 @@ def zsh(here: Path) -> Iterator[Shell]:
 
 
 @pytest.mark.slow
-def test_bash_completes_commands_options_bugs_kinds_systems_and_runs(bash: Shell) -> None:
+def test_bash_completes_commands_options_bugs_fault_types_systems_and_runs(bash: Shell) -> None:
     bash.completes("onethrone simu", "onethrone simulate")
     bash.completes("onethrone run --sched", "onethrone run --schedule")
     bash.completes("onethrone run --bug half", "--bug half-quorum")
-    bash.completes("onethrone run --kinds kill,part", "--kinds kill,partition")
+    bash.completes("onethrone run --faults kill,part", "--faults kill,partition")
     bash.completes("onethrone run --system zoo", "--system zookeeper")
     bash.completes("onethrone check results/n", "onethrone check results/nightly/20261127T1")
     bash.completes("onethrone check pl", "onethrone check plans/")  # no run's folder: files, as everywhere
@@ -112,7 +112,7 @@ def test_bash_completes_commands_options_bugs_kinds_systems_and_runs(bash: Shell
 def test_zsh_completes_commands_lists_and_runs(zsh: Shell) -> None:
     """Every shell gets the same answers, and the test of bash tries more of them."""
     zsh.completes("onethrone simu", "onethrone simulate")
-    zsh.completes("onethrone run --kinds kill,part", "--kinds kill,partition")
+    zsh.completes("onethrone run --faults kill,part", "--faults kill,partition")
     zsh.completes("onethrone check results/n", "onethrone check results/nightly/20261127T1")
     zsh.completes("onethrone check results/s", "onethrone check results/simulated/20261127T200000Z")
 
@@ -130,7 +130,7 @@ def test_fish_completes_commands_lists_and_runs(here: Path) -> None:
         return [each.split("\t")[0] for each in result.stdout.splitlines()]
 
     assert offered("onethrone simu") == ["simulate"]
-    assert offered("onethrone run --kinds kill,part") == ["kill,partition"]
+    assert offered("onethrone run --faults kill,part") == ["kill,partition"]
     assert "results/simulated/20261127T200000Z" in offered("onethrone check results/s")
     assert not [each for each in offered("onethrone check results/") if "results/night/" in each]
 
@@ -159,7 +159,7 @@ WORDS = [
     "",
     "run --",
     "run --bug ",
-    "run --kinds ",
+    "run --faults ",
     "simulate --",
     "replay ",
     "check ",

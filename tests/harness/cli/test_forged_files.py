@@ -57,7 +57,7 @@ def exit_code(command: str) -> object:
         (COMPARE, (JOURNAL, '"what"', '"odd"'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, '"valid":', '"valid":-'), "campaign.jsonl:"),
-        (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"story":1'), "campaign.jsonl:"),
+        (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"explanation":1'), "campaign.jsonl:"),
         (COMPARE, ("night/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "this plan does not have"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
         (FAILOVER, ("failover/failover.json", r'(leader_ms": )[\d.]+', r"\g<1>1e308"), "damaged"),
@@ -101,7 +101,7 @@ def test_a_damaged_part_is_skipped(command: str, forgery: tuple[str, str, str]) 
         "unpack .",
         f"pack failover/{MEASURED} --out=",
         f"report failover/{MEASURED} --out=",
-        "bisect bisect --versions=0.3.11,0.3.12 --promise=",
+        "bisect bisect --versions=0.3.11,0.3.12 --guarantee=",
         pytest.param(f"run --hosts=lab:3 --set=tick_ms={DEEP}", id="nested"),
         pytest.param("failover --hosts=a,b,c --yes-i-own-these-hosts -F \udcff", id="path"),
         pytest.param("run --hosts=lab:3 --set=tick_ms=\udcff", id="setting"),
@@ -116,7 +116,7 @@ def test_failover_accepts_a_system_that_a_file_describes() -> None:
     assert exit_code("failover --system thing.toml") == STARTED
 
 
-def test_a_night_during_which_the_clock_went_back_has_a_report() -> None:
+def test_a_campaign_during_which_the_clock_went_back_has_a_report() -> None:
     forge(JOURNAL, r'"at":[\d.]+', '"at":4e9')
     report.write(Path("night"))
     assert Path("night/report.html").exists()
@@ -127,7 +127,7 @@ def test_the_table_of_runs_survives_a_length_that_overflows() -> None:
     assert b"1-onethrone" in pages.table(Catalog(Tree(Path.cwd())).rows(), Query(), 1, "", more=False, part=True)
 
 
-def test_the_page_of_nights_survives_a_median_that_overflows() -> None:
+def test_the_page_of_campaigns_survives_a_median_that_overflows() -> None:
     lengths = '{"count": 1, "median_ms": 1e308, "p95_ms": 1}'
     Path("night/summary.json").write_text('{"valid": true, "without_leader": {"hosts": ' + lengths + "}}")
     tree = Tree(Path.cwd())

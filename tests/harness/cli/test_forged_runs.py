@@ -15,7 +15,7 @@ from onethrone.harness.cli.report import report
 from onethrone.harness.cli.simulate import simulate_command
 from onethrone.harness.replay.messages import exchange
 from onethrone.harness.replay.run import replay_run
-from onethrone.harness.simulator.source_run import broken_promises
+from onethrone.harness.simulator.source_run import violated_guarantees
 from onethrone.node.agent.journal import digest
 from tests.support.input_journals import command, lines, rewrite
 
@@ -105,4 +105,4 @@ def test_a_walk_ends_with_a_request_that_cannot_be_forwarded(run: Path) -> None:
 def test_violations_whose_times_cannot_be_compared_are_no_verdict(tmp_path: Path) -> None:
     results = {name: {"valid": False, "violations": [{"time": at}]} for name, at in (("votes", 1), ("epochs", None))}
     (tmp_path / "results.json").write_text(json.dumps({"results": results}))
-    assert broken_promises(tmp_path / "results.json") is None
+    assert violated_guarantees(tmp_path / "results.json") is None

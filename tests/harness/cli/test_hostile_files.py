@@ -15,7 +15,7 @@ import pytest
 from onethrone.checker.history import Op, encode, read
 from onethrone.harness.common import files
 from onethrone.harness.simulator.run import simulate
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.journeys.command import CommandResult, onethrone
 from tests.support.simulations import killed_leader
 

@@ -22,7 +22,7 @@ from tests.support.simulations import killed_leader
 DEEP = b"[" * 100_000
 NOT_UTF_8 = b'{"a": "\xff"}\n'
 DIGITS = b'{"a": ' + b"9" * 5000 + b"}\n"
-HALF = b'{"faults": [{"id": "\\ud800", "kind": "kill", "at_s": 1}]}'
+HALF = b'{"faults": [{"id": "\\ud800", "type": "kill", "at_s": 1}]}'
 
 
 def refused(capsys: pytest.CaptureFixture[str], *argv: object) -> str:

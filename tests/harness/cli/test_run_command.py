@@ -23,7 +23,7 @@ from onethrone.harness.runs import run as runs
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
-from tests.checker.story import good
+from tests.checker.history_builder import good
 
 
 @pytest.fixture(autouse=True)
@@ -39,7 +39,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         (("--name", ""), "--name: it is empty"),
         (("--results", ""), "it is empty"),
-        (("--kinds", " "), "--kinds: it is empty"),
+        (("--faults", " "), "--faults: it is empty"),
         (
             ("--time-limit", "15"),
             "--time-limit (in a plan, [time] limit_s): 15 s is too short for a storm and two recovery phases",
@@ -72,7 +72,7 @@ def test_all_mistakes_of_a_plan_are_named_with_its_lines_where_each_key_can_be_r
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "plan.toml"
-    file.write_text("[hosts]\nmake = 'lab:3'\nnames = ['a']\n[nemesis]\nkinds = ['foo']\n[time]\nstart_s = 0\n")
+    file.write_text("[hosts]\nmake = 'lab:3'\nnames = ['a']\n[nemesis]\nfaults = ['foo']\n[time]\nstart_s = 0\n")
     with pytest.raises(SystemExit) as result:
         main(["run", "--plan", str(file), "--results", str(tmp_path / "results")])
     assert result.value.code == 254
@@ -126,10 +126,10 @@ def test_the_shortest_time_that_the_help_names_is_enough_and_a_second_less_is_no
     assert isinstance(option, click.Option)
     least_s = float(re.findall(r"(\S+) s with the default", option.help or "")[0])
     plan = Plan(hosts=HostsPlan(simulated=5), time=TimePlan(limit_s=least_s))
-    assert run_schedule.draw(plan, system_of(plan), {"nft"}).schedule.limit_s == least_s
+    assert run_schedule.generate(plan, system_of(plan), {"nft"}).schedule.limit_s == least_s
     short = plan.replace(time=TimePlan(limit_s=least_s - 1))
     with pytest.raises(UsageError, match="too short"):
-        run_schedule.draw(short, system_of(short), {"nft"})
+        run_schedule.generate(short, system_of(short), {"nft"})
 
 
 # ---- the plan of a schedule ------------------------------------------------------------------------------------------
@@ -221,7 +221,7 @@ def test_the_bug_of_a_plan_can_be_left_out(
     assert "planted" not in capsys.readouterr().err
 
 
-def test_a_given_schedule_of_kinds_that_spoil_each_other_is_refused_until_one_is_left_out(tmp_path: Path) -> None:
+def test_a_given_schedule_of_fault_types_that_spoil_each_other_is_refused_until_one_is_left_out(tmp_path: Path) -> None:
     faults = (Fault("f1", "power-cut", 3.0, 1.0, "leader"), Fault("f2", "disk-full", 3.0, 1.0, "leader"))
     Schedule(
         seed=9, servers=3, duration_s=44.0, warm_up_s=2.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=faults
@@ -230,19 +230,19 @@ def test_a_given_schedule_of_kinds_that_spoil_each_other_is_refused_until_one_is
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=nemesis)
     with pytest.raises(UsageError, match="power-cut and disk-full cannot be in one run"):
         run_schedule.load_schedule(plan)
-    one = plan.replace(nemesis=NemesisPlan(schedule=nemesis.schedule, kinds=("power-cut",)))
+    one = plan.replace(nemesis=NemesisPlan(schedule=nemesis.schedule, faults=("power-cut",)))
     assert run_schedule.load_schedule(one)[1] == "f2 disk-full"
 
 
-def test_kinds_that_are_asked_for_and_that_a_host_cannot_do_are_refused_with_its_reason() -> None:
-    plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=NemesisPlan(kinds=("kill", "host-clock")))
+def test_fault_types_that_are_asked_for_and_that_a_host_cannot_do_are_refused_with_its_reason() -> None:
+    plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=NemesisPlan(faults=("kill", "host-clock")))
     able = {"n1": {"host-clock": ""}, "n2": {"host-clock": "chronyd would set its clock"}}
     with pytest.raises(UsageError, match=r"^n2 cannot do host-clock: chronyd would set") as refused:
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), able, None)
     assert "n1" not in str(refused.value)
 
 
-def test_a_run_names_the_usual_kinds_that_its_hosts_rule_out() -> None:
+def test_a_run_names_the_usual_fault_types_that_its_hosts_rule_out() -> None:
     plan = Plan(hosts=HostsPlan(make="lab:3"))
     system, ensemble = system_of(plan), ensemble_of(plan)
     capabilities = run_schedule.perfect_capabilities(ensemble.nodes, system)
@@ -255,23 +255,23 @@ def test_a_run_names_the_usual_kinds_that_its_hosts_rule_out() -> None:
 def test_permission_to_set_clocks_is_for_the_hosts_of_its_plan_alone(
     planned: Callable[..., Plan], tmp_path: Path
 ) -> None:
-    allowed = planned("--hosts", "a,b,c", "--allow-host-clock", "--kinds", "host-clock")
+    allowed = planned("--hosts", "a,b,c", "--allow-host-clock", "--faults", "host-clock")
     assert allowed.hosts.allow_host_clock
     (tmp_path / "plan.toml").write_text(allowed.to_toml())
-    again = ("--plan", str(tmp_path / "plan.toml"), "--kinds", "kill")
+    again = ("--plan", str(tmp_path / "plan.toml"), "--faults", "kill")
     assert planned(*again).hosts.allow_host_clock
     assert not planned(*again, "--hosts", "d,e,f").hosts.allow_host_clock
 
 
-def test_kinds_limit_a_given_schedule_too(tmp_path: Path) -> None:
+def test_fault_types_limit_a_given_schedule_too(tmp_path: Path) -> None:
     run = folder_of(tmp_path / "run")
-    plan = Plan(nemesis=NemesisPlan(schedule=str(run / "schedule.json"), kinds=("kill", "loss")))
+    plan = Plan(nemesis=NemesisPlan(schedule=str(run / "schedule.json"), faults=("kill", "loss")))
     schedule, left_out = run_schedule.load_schedule(plan)
     assert schedule is not None
     assert [fault.id for fault in schedule.faults] == ["f1"]
     assert left_out == "f2 pause"
     with pytest.raises(UsageError, match="none of its faults is of the kind loss") as refused:
-        run_schedule.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, kinds=("loss",))))
+        run_schedule.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, faults=("loss",))))
     assert "It has: kill, pause." in str(refused.value)
 
 
@@ -302,7 +302,7 @@ def test_more_hosts_than_there_can_be_are_refused_without_taking_memory(
     assert peak < 64 << 20
 
 
-def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_kind_with_the_kinds_that_they_can() -> None:
+def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_fault_type_with_the_fault_types_that_they_can() -> None:
     names = ("n1", "n2", "n3")
     plan = Plan(hosts=HostsPlan(names=names))
     faults = (
@@ -319,5 +319,5 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_kind_with_the_kinds
     assert str(refused.value).splitlines() == [
         "schedule: n1, n2, n3 cannot do delay (f2): no netem here; too old",
         "schedule: n1, n2, n3 cannot do corrupt (f3): no netem here; too old",
-        "  Leave these kinds out: --kinds kill",
+        "  Leave these kinds out: --faults kill",
     ]

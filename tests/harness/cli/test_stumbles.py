@@ -15,10 +15,12 @@ def test_an_image_is_named_and_leads_to_its_guide(system: str, capsys: pytest.Ca
     assert (code, repr(system) in err, "docs/compose.md" in err) == (254, True, True), err
 
 
-@pytest.mark.parametrize("kind", ["split-shard", "swipe"])
-def test_a_fault_that_no_kind_does_gets_no_guess(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / "s.toml").write_text(f'[[fault]]\nkind = "{kind}"\n')
-    for options in (("--schedule", tmp_path / "s.toml"), ("--kinds", kind)):
+@pytest.mark.parametrize("fault_type", ["split-shard", "swipe"])
+def test_a_fault_that_no_fault_type_does_gets_no_guess(
+    fault_type: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "s.toml").write_text(f'[[fault]]\ntype = "{fault_type}"\n')
+    for options in (("--schedule", tmp_path / "s.toml"), ("--faults", fault_type)):
         code, _, err = command(capsys, "run", *options, "--hosts", "lab:3", "--dry-run")
         assert (code, "did you mean" in err, "docs/limits.md" in err) == (254, False, True), err
 

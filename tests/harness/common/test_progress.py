@@ -64,7 +64,7 @@ def test_a_pipe_gets_news_sooner_than_the_same_update_again(
 
 
 @pytest.mark.parametrize(("pause_max_s", "lines_max"), [(300, 105), (3600, 16)], ids=["in CI", "elsewhere"])
-def test_a_pipe_gets_few_lines_in_a_night_but_is_never_silent_for_long(
+def test_a_pipe_gets_few_lines_in_a_campaign_but_is_never_silent_for_long(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, pause_max_s: int, lines_max: int
 ) -> None:
     monkeypatch.setattr(progress, "LINE_EVERY_MAX_S", pause_max_s)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.common.terminal import printable
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.support.processes import ONETHRONE
 from tests.support.terminal import Terminal
 
@@ -43,10 +43,10 @@ ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
     ],
 )
 def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, argv: tuple[str, ...]) -> None:
-    story = good()
-    story.ops[3].error = HOSTILE
-    story.write(tmp_path / f"{HOSTILE}.jsonl")
-    (tmp_path / "schedule.json").write_text(json.dumps({"faults": [{"id": HOSTILE, "kind": "kill"}]}))
+    builder = good()
+    builder.ops[3].error = HOSTILE
+    builder.write(tmp_path / f"{HOSTILE}.jsonl")
+    (tmp_path / "schedule.json").write_text(json.dumps({"faults": [{"id": HOSTILE, "type": "kill"}]}))
     paths = {
         "history": tmp_path / f"{HOSTILE}.jsonl",
         "missing": tmp_path / f"{HOSTILE}.none",
@@ -60,8 +60,8 @@ def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, argv: tu
 
 
 def test_what_json_prints_says_the_same_escaped_or_not(tmp_path: Path) -> None:
-    story = good()
-    story.write(tmp_path / f"{HOSTILE}.jsonl")
+    builder = good()
+    builder.write(tmp_path / f"{HOSTILE}.jsonl")
     done = subprocess.run(
         [*ONETHRONE, "check", "--json", str(tmp_path / f"{HOSTILE}.jsonl")], capture_output=True, text=True, check=False
     )

@@ -21,11 +21,11 @@ from onethrone.harness.results.folder import create
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series.record import Outcome, outcome_of
 from onethrone.harness.systems.packages import pypi
+from tests.support.generated_schedules import generate
 from tests.support.paths import HISTORIES
 from tests.support.series import run_in_this_process, starved
-from tests.support.storms import draw
 
-BROKEN, HELD = HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "good-run.jsonl"
+VIOLATED, HELD = HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "good-run.jsonl"
 
 
 def searched(truth: tuple[State, ...]) -> tuple[list[State], int]:
@@ -68,7 +68,7 @@ def test_releases_that_contradict_each_other_give_no_answer() -> None:
     assert len(changes(states)) == 2
 
 
-def test_a_release_is_the_surer_to_be_good_the_more_often_bad_ones_broke_and_it_held() -> None:
+def test_a_release_is_the_surer_to_be_good_the_more_often_bad_ones_failed_and_it_held() -> None:
     assert miss_probability(0, 0, 0) == 1
     assert miss_probability(3, 3, 3) == pytest.approx(1 / 35)
     assert miss_probability(10, 10, 3) < miss_probability(3, 3, 3) < miss_probability(1, 3, 3)
@@ -79,32 +79,32 @@ def test_a_release_is_the_surer_to_be_good_the_more_often_bad_ones_broke_and_it_
     ("history", "of_durability", "of_convergence"),
     [
         ("good-run", "held", "held"),
-        ("bad-acknowledged-value-lost", "broken", "held"),
-        ("bad-majority-without-a-leader", "held", "broken"),
-        ("unknown-one-server-not-read", "unknown", "held"),
-        ("unknown-no-core-act", "held", "unknown"),
-        ("unknown-no-fault-verified", "unknown", "unknown"),
-        ("unknown-events-missing", "unknown", "unknown"),
+        ("bad-acknowledged-value-lost", "violated", "held"),
+        ("bad-majority-without-a-leader", "held", "violated"),
+        ("inconclusive-one-server-not-read", "unknown", "held"),
+        ("inconclusive-no-core-act", "held", "unknown"),
+        ("inconclusive-no-fault-verified", "unknown", "unknown"),
+        ("inconclusive-events-missing", "unknown", "unknown"),
     ],
 )
-def test_a_run_is_judged_by_one_promise_and_by_what_is_missing_for_all(
+def test_a_run_is_checked_by_one_guarantee_and_by_what_is_missing_for_all(
     history: str, of_durability: str, of_convergence: str
 ) -> None:
     verdict = check(HISTORIES / f"{history}.jsonl")
     assert (outcome_of(verdict, "durability"), outcome_of(verdict, "convergence")) == (of_durability, of_convergence)
 
 
-def test_a_release_is_good_if_all_its_runs_held_and_bad_if_one_broke() -> None:
+def test_a_release_is_good_if_all_its_runs_held_and_bad_if_one_failed() -> None:
     def state(*outcomes: Outcome, version: str = "1.1") -> State:
         runs = [ReleaseRun(outcome, "", "") for outcome in outcomes]
         release = Release(version, runs)
-        about = dict.fromkeys(("onethrone", "started", "source", "system", "promise", "hosts"), "")
+        about = dict.fromkeys(("onethrone", "started", "source", "system", "guarantee", "hosts"), "")
         return Bisection(**about, runs_per_release=2, releases=[release], failed="1.0", installer=None).state(release)
 
     assert state("held", "held") == "good"
-    assert state("held", "broken") == state("broken", "unknown") == "bad"
+    assert state("held", "violated") == state("violated", "unknown") == "bad"
     assert state("held", "unknown") == "unknown"
-    assert state("broken") == "untried", "how often it breaks is still to be learned"
+    assert state("violated") == "untried", "how often it breaks is still to be learned"
     assert state("held", "held", version="1.0") == "bad", "it failed before"
 
 
@@ -121,8 +121,8 @@ def failed(tmp_path: Path) -> Path:
     folder = tmp_path / "failed"
     folder.mkdir()
     (folder / "plan.toml").write_text('[hosts]\nmake = "lab:3"\n[system.pysyncobj]\nversion = "0.3.14"\n')
-    draw(7, 3).save(folder / "schedule.json")
-    verdict_file.write(check(BROKEN), folder / "results.json")
+    generate(7, 3).save(folder / "schedule.json")
+    verdict_file.write(check(VIOLATED), folder / "results.json")
     return folder
 
 
@@ -142,7 +142,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
         """A run on hosts, as it would end."""
         version = system_of(plan).profile().settings["version"]
         tried.append(version)
-        history = BROKEN if str(version) < "0.3.16" else HELD
+        history = VIOLATED if str(version) < "0.3.16" else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(tried) == 4)
 
     run_in_this_process(monkeypatch, execute)
@@ -171,7 +171,7 @@ def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_i
 
     def execute(plan: Plan, results: Path, *_: object, **__: object) -> RunOutcome:
         tried.append(plan.name)
-        verdict = check(BROKEN if plan.name == "0.3.14" else HELD)
+        verdict = check(VIOLATED if plan.name == "0.3.14" else HELD)
         is_starved = tried.count(plan.name) <= starved_runs
         return RunOutcome(starved(verdict) if is_starved else verdict, create(results, plan.name))
 
@@ -190,9 +190,12 @@ def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_i
         (("{run}", "--versions", "0.3.11..0.3.99"), "--versions: there is no release '0.3.99' (did you mean 0.3."),
         (("{run}", "--versions", "0.3.17..0.3.11"), "--versions: 0.3.17 is newer than 0.3.11"),
         (("{run}", "--versions", "0.3.17"), "--versions: '0.3.17' is one release; give two or more"),
-        (("{run}", "--versions", "0.3.11..0.3.17", "--promise", "durable"), "did you mean durability?"),
+        (("{run}", "--versions", "0.3.11..0.3.17", "--guarantee", "durable"), "did you mean durability?"),
         (("{run}", "--versions", "3.4..3.9", "--system", "zookeeper"), "zookeeper has no releases to fetch"),
-        (("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--promise", "votes"), "no release '1'"),
+        (
+            ("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--guarantee", "votes"),
+            "no release '1'",
+        ),
         (("{run}/nowhere", "--versions", "1,2"), "there is no such file or folder"),
         (("{run}", "--versions", "1..3", "--install", "get {{version}}"), "--install needs a list"),
         (("{run}", "--versions", "1,1", "--install", "get {{version}}"), "is one release"),
@@ -219,7 +222,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
 
     def execute(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
         ticks.append(plan.system_settings.tick_ms)  # type: ignore[union-attr]
-        history = BROKEN if ticks[-1] < 300 else HELD
+        history = VIOLATED if ticks[-1] < 300 else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(ticks) == 4)
 
     run_in_this_process(monkeypatch, execute)
@@ -258,7 +261,14 @@ def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
     held = [ReleaseRun("held", "", "")]
     releases = [Release("1", held), Release("2"), Release("3", held)]
     bisection = Bisection(
-        onethrone="", started="", source="", system="", promise="votes", hosts="", runs_per_release=1, releases=releases
+        onethrone="",
+        started="",
+        source="",
+        system="",
+        guarantee="votes",
+        hosts="",
+        runs_per_release=1,
+        releases=releases,
     )
     assert bisection.next() is None
     assert bisection.answer().sentence == "No change: votes holds in every release that was tried and judged"

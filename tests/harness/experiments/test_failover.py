@@ -18,7 +18,7 @@ from onethrone.harness.cli.commands import main
 from onethrone.harness.cli.failover import _new_plan
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover import metrics, report
-from onethrone.harness.experiments.failover.baseline import Baseline, judge, rank_test, smallest_p_value
+from onethrone.harness.experiments.failover.baseline import Baseline, classify_change, rank_test, smallest_p_value
 from onethrone.harness.experiments.failover.measurement import Measurement
 from onethrone.harness.experiments.failover.metrics import FILE, Distribution, FailoverRow
 from onethrone.harness.experiments.failover.rounds import Round, rounds_of
@@ -29,46 +29,46 @@ from onethrone.harness.series.runner import Series
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from tests.checker.story import CONVERGENCE_S, Story, cut
-from tests.harness.report.member_stories import Changing
+from tests.checker.history_builder import CONVERGENCE_S, HistoryBuilder, partition
+from tests.harness.report.membership_histories import Changing
 from tests.support.failover_results import measured, row
 from tests.support.paths import HISTORIES
 
 # ---- rounds ----------------------------------------------------------------------------------------------------------
 
 
-def storm() -> Story:
+def in_fault_phase() -> HistoryBuilder:
     """n3 leads epoch 1, and something is written every 100 ms until 2 s."""
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.phase("storm", at=1.0)
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.phase("storm", at=1.0)
     for value in range(10):
-        story.create(value, at=1.0 + value / 10)
-    return story
+        builder.create(value, at=1.0 + value / 10)
+    return builder
 
 
-def only_round(story: Story, at: float = 20.0) -> Round:
+def only_round(builder: HistoryBuilder, at: float = 20.0) -> Round:
     """The story's one round, which goes on until then."""
-    story.phase("majority", at=at)
-    story.end(at=at + 1)
-    [[only]] = rounds_of(story.ops).by_fault.values()
+    builder.phase("majority", at=at)
+    builder.end(at=at + 1)
+    [[only]] = rounds_of(builder.ops).by_fault.values()
     return only
 
 
-def killed() -> Story:
+def killed() -> HistoryBuilder:
     """The leader is killed at 2 s for 3 s, and nobody else leads yet."""
-    story = storm()
-    story.fault("f1", "kill", [{"down": ["n3"]}], begin=2.0, end=5.0, targets=["n3"], began={"n3": 2_005_000_000})
-    story.stopped("n3", at=2.01)
-    return story
+    builder = in_fault_phase()
+    builder.fault("f1", "kill", [{"down": ["n3"]}], begin=2.0, end=5.0, targets=["n3"], began={"n3": 2_005_000_000})
+    builder.stopped("n3", at=2.01)
+    return builder
 
 
 def test_a_round_lasts_from_the_fault_until_a_quorum_follows_a_leader() -> None:
-    story = killed()
-    story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
-    story.create(20, at=3.2)
-    story.create(21, at=19.9)
-    result = only_round(story)
+    builder = killed()
+    builder.elect("n2", epoch=2, at=3.0, voters="n1 n2")
+    builder.create(20, at=3.2)
+    builder.create(21, at=19.9)
+    result = only_round(builder)
     assert (result.outcome, result.at_s) == ("led", 2.005)
     assert result.without_leader_ms == pytest.approx(1045)  # from when the host began until a quorum follows
     assert result.without_writes_ms == pytest.approx(16_700)
@@ -79,50 +79,50 @@ def test_a_round_lasts_from_the_fault_until_a_quorum_follows_a_leader() -> None:
 
 
 def test_a_leader_for_which_the_others_waited_returns_with_the_end_of_its_fault() -> None:
-    story = storm()
-    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=3.0, targets=["n3"])
-    result = only_round(story)
+    builder = in_fault_phase()
+    builder.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=3.0, targets=["n3"])
+    result = only_round(builder)
     assert (result.outcome, result.change) == ("led", None)
     assert result.without_leader_ms == pytest.approx(1000)
 
 
-def test_a_round_that_ended_before_the_bound_proves_no_missing_leader() -> None:
+def test_a_round_that_ended_before_the_deadline_proves_no_missing_leader() -> None:
     assert only_round(killed(), at=2.0 + CONVERGENCE_S - 0.5).outcome == "unknown"
     assert only_round(killed(), at=2.0 + CONVERGENCE_S + 0.5).outcome == "no leader"
 
 
-def test_of_a_follower_that_is_cut_off_the_leader_is_not_lost() -> None:
-    story = storm()
-    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2.0, end=3.0, targets=["n1"], shape="isolate")
-    result = only_round(story)
+def test_of_a_follower_that_is_isolated_the_leader_is_not_lost() -> None:
+    builder = in_fault_phase()
+    builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=2.0, end=3.0, targets=["n1"], shape="isolate")
+    result = only_round(builder)
     assert (result.fault, result.outcome, result.without_leader_ms) == ("f1", "led", 0)
 
 
 def test_a_leader_that_a_fault_leaves_with_a_quorum_was_never_lost() -> None:
-    story = storm()
-    story.fault("f1", "partition", [{"drops": {"n1": ["n3"]}}], begin=2.0, end=3.0, targets=["n3"], shape="one-way")
-    result = only_round(story)
+    builder = in_fault_phase()
+    builder.fault("f1", "partition", [{"drops": {"n1": ["n3"]}}], begin=2.0, end=3.0, targets=["n3"], shape="one-way")
+    result = only_round(builder)
     assert (result.outcome, result.without_leader_ms) == ("led", 0)
 
 
 @pytest.mark.parametrize("late", [False, True])
 def test_a_leader_that_comes_too_late_or_never_is_a_failure(late: bool) -> None:
-    story = killed()
+    builder = killed()
     if late:
-        story.elect("n2", epoch=2, at=2.1 + CONVERGENCE_S, voters="n1 n2")
-    result = only_round(story)
+        builder.elect("n2", epoch=2, at=2.1 + CONVERGENCE_S, voters="n1 n2")
+    result = only_round(builder)
     assert result.outcome == "no leader"
     assert (result.without_leader_ms is None) is not late
 
 
 def test_of_several_elections_in_a_round_the_longest_counts() -> None:
-    story = storm()
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=5.0, targets=["n3"], shape="isolate")
-    story.state("n3", "LEADING", "broadcast", at=2.5, leader=3, epoch=1, established=True)  # it does not know yet
-    story.elect("n2", epoch=2, at=3.5, voters="n1 n2")
-    story.state("n2", at=5.1)  # the old leader comes back with a higher term, and deposes the new one
-    story.elect("n1", epoch=3, at=6.0)
-    result = only_round(story)
+    builder = in_fault_phase()
+    builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=2.0, end=5.0, targets=["n3"], shape="isolate")
+    builder.state("n3", "LEADING", "broadcast", at=2.5, leader=3, epoch=1, established=True)  # it does not know yet
+    builder.elect("n2", epoch=2, at=3.5, voters="n1 n2")
+    builder.state("n2", at=5.1)  # the old leader comes back with a higher term, and deposes the new one
+    builder.elect("n1", epoch=3, at=6.0)
+    result = only_round(builder)
     assert result.outcome == "led"
     assert result.without_leader_ms == pytest.approx(1550)
 
@@ -132,45 +132,45 @@ def test_of_many_groups_the_one_that_was_made_last_is_measured() -> None:
     hosts = ["n1", "n2", "n3"]
     ops = []
     for group, at in (("all", 3.0), ("clients", 4.0)):
-        story = killed()
-        story.elect("n2", epoch=2, at=at, voters="n1 n2")
-        story.phase("majority", at=9.0)
-        story.end(at=10.0)
-        states = [op for op in story.ops if op.f == "state"]
+        builder = killed()
+        builder.elect("n2", epoch=2, at=at, voters="n1 n2")
+        builder.phase("majority", at=9.0)
+        builder.end(at=10.0)
+        states = [op for op in builder.ops if op.f == "state"]
         for op in states:
             op.value = {**op.value, "group": group}
         created = Op(0, 0, "controller", "info", "group", {"group": group, "members": hosts})
-        ops += [created, *(states if group == "all" else story.ops)]
+        ops += [created, *(states if group == "all" else builder.ops)]
     ops.sort(key=lambda op: (op.f != "run", op.time))
     next(op for op in ops if op.f == "run").value["groups"] = {}
     assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(2045)
 
 
 def test_an_unverified_fault_measures_nothing() -> None:
-    story = storm()
+    builder = in_fault_phase()
     for type in ("invoke", "fail"):
         value = {"fault": "f1", "step": "start", "hosts": ["n3"], "targets": ["n3"], "effects": [{"down": ["n3"]}]}
-        story.add("nemesis", type, "kill", value, at=2.0)
-    result = only_round(story)
+        builder.add("nemesis", type, "kill", value, at=2.0)
+    result = only_round(builder)
     assert (result.outcome, result.without_leader_ms, result.without_writes_ms) == ("not verified", None, None)
 
 
 def test_a_host_without_the_processor_says_nothing_of_the_system() -> None:
-    story = killed()
-    story.add("n1", "info", "starved", {"late_ns": 300_000_000}, at=2.2)
-    story.add("n1", "info", "recovered", {"longest_ns": 300_000_000}, at=2.6)
-    story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
-    assert only_round(story).outcome == "starved"
+    builder = killed()
+    builder.add("n1", "info", "starved", {"late_ns": 300_000_000}, at=2.2)
+    builder.add("n1", "info", "recovered", {"longest_ns": 300_000_000}, at=2.6)
+    builder.elect("n2", epoch=2, at=3.0, voters="n1 n2")
+    assert only_round(builder).outcome == "starved"
 
 
 @pytest.mark.parametrize("received", [None, 9, 10])
 def test_missing_reports_leave_a_round_unknown(received: int | None) -> None:
     """None: the history has no end, since the harness was killed."""
-    story = killed()
-    story.phase("majority", at=9.0)
+    builder = killed()
+    builder.phase("majority", at=9.0)
     if received is not None:
-        story.end(at=10.0, streams={host: {"sent": 10, "received": received} for host in story.hosts})
-    [only] = rounds_of(story.ops).by_fault["kill"]
+        builder.end(at=10.0, streams={host: {"sent": 10, "received": received} for host in builder.hosts})
+    [only] = rounds_of(builder.ops).by_fault["kill"]
     assert only.outcome == ("no leader" if received == 10 else "unknown")
 
 
@@ -195,7 +195,7 @@ def test_ties_are_counted_as_every_choice_of_ranks_counts_them() -> None:
 def test_many_ties_do_not_hide_that_some_rounds_lose_their_leader_now() -> None:
     """A round that keeps its leader has a duration of 0. All 10 others of 60 rounds are among the later 30."""
     after, before = [0.0] * 20 + [900.0 + n for n in range(10)], [0.0] * 30
-    p_value, change = judge(after, before, 0.005)
+    p_value, change = classify_change(after, before, 0.005)
     assert p_value == pytest.approx(math.comb(30, 10) / math.comb(60, 10))
     assert change == "worse"
 
@@ -220,7 +220,7 @@ def test_a_histogram_is_ranked_as_its_numbers_are_however_many_there_are() -> No
             [1.0] * times + [2.0] * 3 * times, [1.0] * 2 * times
         )
     usual, slower = {100.0: 10**12, 200.0: 10**12}, {100.0: 10**12, 400.0: 10**12}
-    assert [judge(new, usual, 0.01)[1] for new in (usual, slower)] == ["not worse", "worse"]
+    assert [classify_change(new, usual, 0.01)[1] for new in (usual, slower)] == ["not worse", "worse"]
 
 
 def test_quantiles() -> None:
@@ -375,9 +375,9 @@ def test_wrong_input_is_refused_before_anything_is_made(
     assert not results.exists()
 
 
-@pytest.mark.parametrize(("history", "broken"), [("bad-two-leaders-in-one-epoch", True), ("good-run", False)])
-def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement_invalid(
-    tmp_path: Path, history: str, broken: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("history", "violated"), [("bad-two-leaders-in-one-epoch", True), ("good-run", False)])
+def test_a_run_that_was_killed_is_checked_and_its_violation_fails_the_measurement(
+    tmp_path: Path, history: str, violated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = tmp_path / "runs" / "1-onethrone" / "20261201T210000Z"
     run.mkdir(parents=True)
@@ -385,12 +385,12 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     plan = _new_plan("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
     with Series(tmp_path, "measurement", Progress(quiet=True)) as series:
         result = Measurement(series, plan, Progress(quiet=True)).result()
-    assert (result.valid is False, len(result.broken)) == (broken, int(broken))
-    assert report.ending(result, Path()).startswith("Invalid: 1 run broke a promise.") == broken
+    assert (result.valid is False, len(result.violated)) == (violated, int(violated))
+    assert report.ending(result, Path()).startswith("Invalid: 1 run broke a promise.") == violated
     assert (run / "report.html").is_file()
 
     monkeypatch.setattr(Measurement, "_take_turns", lambda *_: None)  # no run adds a round
-    with nullcontext() if broken else pytest.raises(HarnessError, match="added no round"):
+    with nullcontext() if violated else pytest.raises(HarnessError, match="added no round"):
         assert Measurement(series, plan, Progress(quiet=True)).run().valid is False
 
 
@@ -403,7 +403,7 @@ def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_
 def test_a_schedule_holds_as_many_rounds_as_are_missing() -> None:
     plan = Plan(hosts=HostsPlan(make="lab:3"))
     _, schedule = run_of(plan, {"kill": 1, "isolate": 3}, 1)
-    assert sorted(fault.shape or fault.kind for fault in schedule.faults) == ["isolate"] * 3 + ["kill"]
+    assert sorted(fault.shape or fault.type for fault in schedule.faults) == ["isolate"] * 3 + ["kill"]
     assert len(run_of(plan, {"kill": 90, "isolate": 90}, 1)[1].faults) == 20
 
 
@@ -412,31 +412,31 @@ def test_replacements_come_last_in_short_runs_and_use_spares_only_in_a_lab() -> 
         Plan(system="etcd", hosts=hosts) for hosts in (HostsPlan(make="lab:3"), HostsPlan(names=("a", "b", "c")))
     )
     rounds = {"replace-follower": 9, "replace-leader": 9}
-    assert [fault.kind for fault in run_of(lab, rounds | {"kill": 1}, 1)[1].faults] == ["kill"]
+    assert [fault.type for fault in run_of(lab, rounds | {"kill": 1}, 1)[1].faults] == ["kill"]
     _, schedule = run_of(lab, rounds, 1)
     assert sorted(fault.targets for fault in schedule.faults) == ["follower", "follower", "leader", "leader"]
     assert (schedule.spares, run_of(own, rounds, 1)[1].spares) == (4, 0)
 
 
 def test_a_replacement_costs_the_pauses_in_its_procedure_and_not_its_length() -> None:
-    story = Changing()
+    builder = Changing()
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [], "reason": "leader", "evidence": {"n1": {}}}
-    story.add("nemesis", "invoke", "replace-member", value, at=3)
-    story.says("n1", "LOOKING", at=8)
-    story.wins("n2", 3, "n1 n3", at=9)
-    story.add("nemesis", "ok", "replace-member", value, at=12)
+    builder.add("nemesis", "invoke", "replace-member", value, at=3)
+    builder.says("n1", "LOOKING", at=8)
+    builder.wins("n2", 3, "n1 n3", at=9)
+    builder.add("nemesis", "ok", "replace-member", value, at=12)
     for tenth in (*range(20, 80), *range(95, 200)):
-        story.create(tenth, at=tenth / 10)
-    [measured] = rounds_of(story.finish(20).ops).by_fault["replace-leader"]
+        builder.create(tenth, at=tenth / 10)
+    [measured] = rounds_of(builder.finish(20).ops).by_fault["replace-leader"]
     assert (measured.without_leader_ms, measured.without_writes_ms) == (1010, 1600)
 
 
 def test_ops_of_a_history_are_read_in_the_order_in_which_things_happened() -> None:
     """The controller may hear of the new leader before it hears that the fault is in place."""
-    story = killed()
-    story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
-    story.phase("majority", at=9.0)
-    story.end(at=10.0)
-    ops: list[Op] = sorted(story.ops, key=lambda op: op.process == "nemesis")
+    builder = killed()
+    builder.elect("n2", epoch=2, at=3.0, voters="n1 n2")
+    builder.phase("majority", at=9.0)
+    builder.end(at=10.0)
+    ops: list[Op] = sorted(builder.ops, key=lambda op: op.process == "nemesis")
     ops.sort(key=lambda op: op.f in ("end", "phase"))
     assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(1045)

@@ -27,7 +27,7 @@ from onethrone.harness.systems.toml_system import schema, sources
 from tests.support.paths import HISTORIES, TESTS
 from tests.support.shrunk_tests import measured
 
-SCHEDULE = written_schedule.complete([{"kind": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
+SCHEDULE = written_schedule.complete([{"type": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
 PATTERNS = "patterns = {leads = 'leads', follows = 'follows', no_leader = 'looks'}\n"
 FILES = {
     "app.py": "# the-bug\ndef holds(ops): return []\n",
@@ -111,7 +111,7 @@ def fix(project: Path) -> None:
     (project / "app.py").write_text(FILES["app.py"].replace("the-bug", "the-fix"))
 
 
-@pytest.mark.parametrize("options", [*COPIED, {"system": "etcd", "promises": ["app.py:holds"]}])
+@pytest.mark.parametrize("options", [*COPIED, {"system": "etcd", "guarantees": ["app.py:holds"]}])
 def test_it_runs_the_code_of_the_clone_that_it_is_in(project: Path, tmp_path: Path, options: Any) -> None:
     test = shrunk(failed(options))
     assert not [file for file in test.iterdir() if str(tmp_path) in file.read_text()]
@@ -181,4 +181,4 @@ def test_a_rerun_says_which_code_it_runs(project: Path, options: Any) -> None:
     fix(project)
     assert "app.py; to test them, repeat the run" in notices()
     assert "saved copy" not in notices(**CANDIDATE)
-    assert f"runs the current {project}/app.py" in notices(promises=["app.py:holds"])
+    assert f"runs the current {project}/app.py" in notices(guarantees=["app.py:holds"])

@@ -19,7 +19,7 @@ from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import HISTORIES, TESTS
 from tests.support.shrunk_tests import measured
 
-GOOD, BAD = HISTORIES / "good-bounds-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
+GOOD, BAD = HISTORIES / "good-deadlines-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
 STALE_VOTER = schedules.load(TESTS / "findings" / "stale-voter.json")
 HOSTILE = '"""\nraise SystemExit\r{1/0}\\N \x00\u2028\U0001f600\\'
 
@@ -36,9 +36,9 @@ def plan_for(options: Any) -> tuple[Plan, Schedule | None]:
         return plan, schedules.load(Path(plan.nemesis.schedule)) if plan.nemesis.schedule else None
 
 
-def written(folder: Path, plan: Plan, schedule: Schedule = STALE_VOTER, story: str = "") -> dict[str, Any]:
+def written(folder: Path, plan: Plan, schedule: Schedule = STALE_VOTER, explanation: str = "") -> dict[str, Any]:
     """The names in the test's module, once its folder has moved."""
-    file = pytest_file.write(plan, schedule, measured("unique-leader", 3, 3), story, folder)
+    file = pytest_file.write(plan, schedule, measured("unique-leader", 3, 3), explanation, folder)
     return runpy.run_path(str(file.parent.rename(folder / "moved") / file.name))
 
 

@@ -36,8 +36,8 @@ from tests.journeys.record import unpack
 from tests.support.paths import HISTORIES, TESTS
 from tests.support.series import run_in_this_process, starved
 
-BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"
-VERDICTS = {name: check(history) for name, history in (("broken", BROKEN), ("held", HELD))}
+VIOLATED, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-deadlines-set-by-the-run.jsonl"
+VERDICTS = {name: check(history) for name, history in (("violated", VIOLATED), ("held", HELD))}
 NO_SUSPECTS = Suspects()
 
 
@@ -58,11 +58,11 @@ class Hosts:
         self.runs += 1
         self.schedules.append(schedules.load(Path(plan.nemesis.schedule)))
         assert plan.hosts.make == f"lab:{self.schedules[-1].servers}"
-        return RunOutcome(self.judge(self.schedules[-1]), folders.create(results, "shrunk"))
+        return RunOutcome(self.verdict_for(self.schedules[-1]), folders.create(results, "shrunk"))
 
-    def judge(self, schedule: Schedule) -> Verdict:
-        breaks = self.guilty <= {fault.id for fault in schedule.faults} and self.turns(self.runs)
-        return VERDICTS["broken" if breaks else "held"]
+    def verdict_for(self, schedule: Schedule) -> Verdict:
+        violates = self.guilty <= {fault.id for fault in schedule.faults} and self.turns(self.runs)
+        return VERDICTS["violated" if violates else "held"]
 
 
 @pytest.fixture
@@ -76,7 +76,7 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
         runs_max: int = 1000,
         jobs: int = 1,
         system: str = "etcd",
-        promises: tuple[str, ...] = ("unique-leader",),
+        guarantees: tuple[str, ...] = ("unique-leader",),
         suspects: Suspects = NO_SUSPECTS,
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
@@ -85,12 +85,12 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs), sleep=float))
         effort = Effort(tries, failures, budget_s, runs_max, jobs)
         plan = Plan(system=system, hosts=HostsPlan(make="lab:5"))
-        return shrink_on_hosts(plan, schedule, promises, suspects, tmp_path / "small", effort, Progress())
+        return shrink_on_hosts(plan, schedule, guarantees, suspects, tmp_path / "small", effort, Progress())
 
     return shrunk
 
 
-def test_a_schedule_is_shrunk_to_the_fault_that_breaks_the_promise(
+def test_a_schedule_is_shrunk_to_the_fault_that_violates_the_guarantee(
     shrink: Callable[..., ShrunkOnHosts], tmp_path: Path, schedule: Schedule
 ) -> None:
     assert len(schedule.faults) == 4
@@ -197,31 +197,31 @@ def test_fewer_servers_are_kept_unless_they_fail_less_often(
     shrink: Callable[..., ShrunkOnHosts], tmp_path: Path, every: int, servers: int
 ) -> None:
     class Flaky(Hosts):
-        def judge(self, schedule: Schedule) -> Verdict:
+        def verdict_for(self, schedule: Schedule) -> Verdict:
             is_lucky = schedule.servers == 3 and (self.schedules.count(schedule) - 1) % every
-            return VERDICTS["held"] if is_lucky else super().judge(schedule)
+            return VERDICTS["held"] if is_lucky else super().verdict_for(schedule)
 
     result = shrink(Flaky({"f2"}))
     assert (result.servers, result.case_failures, result.case_runs) == (servers, 3, 3)
     assert load(tmp_path / "small" / "plan.toml").hosts.make == f"lab:{servers}"
 
 
-def test_the_smallest_case_of_every_broken_promise_is_kept_and_confirmed(
+def test_the_smallest_case_of_every_violated_guarantee_is_kept_and_confirmed(
     shrink: Callable[..., ShrunkOnHosts], tmp_path: Path
 ) -> None:
     lesser = check(HISTORIES / "bad-deaf-leader-stays.jsonl")
 
-    class TwoPromises(Hosts):
-        def judge(self, schedule: Schedule) -> Verdict:
+    class TwoGuarantees(Hosts):
+        def verdict_for(self, schedule: Schedule) -> Verdict:
             ids = {fault.id for fault in schedule.faults}
-            return lesser if "f1" in ids and not self.guilty <= ids else super().judge(schedule)
+            return lesser if "f1" in ids and not self.guilty <= ids else super().verdict_for(schedule)
 
-    result = shrink(TwoPromises({"f1", "f3"}))
-    cases = {case.promise: (len(case.faults), case.failures, case.runs) for case in result.cases}
+    result = shrink(TwoGuarantees({"f1", "f3"}))
+    cases = {case.guarantee: (len(case.faults), case.failures, case.runs) for case in result.cases}
     assert list(cases.items()) == [("unique-leader", (2, 3, 3)), ("stepping-down", (1, 3, 3))]
     for case in (case.below(tmp_path / "small") for case in result.cases):
         assert len(schedules.load(Path(case.folder, "schedule.json")).faults) == len(case.faults)
-        assert f'PROMISE = "{case.promise}"' in Path(case.test).read_text()
+        assert f'GUARANTEE = "{case.guarantee}"' in Path(case.test).read_text()
         assert shrink_file.failing_run(Path(case.folder)) == Path(case.run)
         assert shrink_file.tests_of(Path(case.run)) == [Path(case.test).parent]
 
@@ -237,24 +237,26 @@ def test_a_starved_run_does_not_show_that_a_case_passes(
     shrink: Callable[..., ShrunkOnHosts], starved_runs: int, faults: int, whole: bool
 ) -> None:
     class Busy(Hosts):
-        def judge(self, schedule: Schedule) -> Verdict:
+        def verdict_for(self, schedule: Schedule) -> Verdict:
             is_starved = len(schedule.faults) == 1 and self.schedules.count(schedule) <= starved_runs
-            return starved(VERDICTS["held"]) if is_starved else super().judge(schedule)
+            return starved(VERDICTS["held"]) if is_starved else super().verdict_for(schedule)
 
     result = shrink(Busy({"f1"}))
     assert (result.faults, result.case_failures, result.case_runs, result.whole) == (faults, 3, 3, whole)
 
 
-def test_a_lesser_promise_is_kept_broken_if_the_worst_does_not_come_back(shrink: Callable[..., ShrunkOnHosts]) -> None:
-    result = shrink(Hosts({"f2"}), promises=("durability", "unique-leader"))
-    assert (result.promise, result.faults) == ("unique-leader", 1)
+def test_a_lesser_guarantee_is_kept_violated_if_the_worst_does_not_come_back(
+    shrink: Callable[..., ShrunkOnHosts],
+) -> None:
+    result = shrink(Hosts({"f2"}), guarantees=("durability", "unique-leader"))
+    assert (result.guarantee, result.faults) == ("unique-leader", 1)
 
 
 def test_a_condensed_schedule_keeps_overlaps_and_waits_for_the_cluster_in_place_of_idle_time() -> None:
     faults = (
-        Fault(id="f1", kind="kill", at_s=10.0, for_s=2.0, targets="leader"),
-        Fault(id="f2", kind="pause", at_s=11.0, for_s=3.0, targets="follower"),
-        Fault(id="f3", kind="kill", at_s=30.0, targets="leader"),
+        Fault(id="f1", type="kill", at_s=10.0, for_s=2.0, targets="leader"),
+        Fault(id="f2", type="pause", at_s=11.0, for_s=3.0, targets="follower"),
+        Fault(id="f3", type="kill", at_s=30.0, targets="leader"),
     )
     short = condensed(
         Schedule(
@@ -279,7 +281,7 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
     monkeypatch.chdir(tmp_path)
     run = unpack("real-system")
     verdict, whole = check(run), schedules.load(run / "schedule.json")
-    before, guesses, _ = find_suspects(run, verdict, whole, verdict.violations[0].promise)
+    before, guesses, _ = find_suspects(run, verdict, whole, verdict.violations[0].guarantee)
     assert before is not None
     assert guesses
     assert all(guess <= before for guess in guesses[:1])
@@ -293,15 +295,15 @@ def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.Cap
 
 
 @pytest.mark.parametrize(
-    ("promise", "error"),
+    ("guarantee", "error"),
     [("trms", "there is no promise 'trms'"), ("no-crash", "did not break no-crash"), ("terms", "aims at epochs")],
 )
-def test_a_promise_is_known_by_the_word_of_the_report_or_refused_at_once(
-    promise: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_guarantee_is_known_by_the_word_of_the_report_or_refused_at_once(
+    guarantee: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def search(plan: Plan, schedule: Schedule, promises: tuple[str, ...], *_: Any) -> None:
-        raise UsageError(f"it aims at {promises[0]}")
+    def search(plan: Plan, schedule: Schedule, guarantees: tuple[str, ...], *_: Any) -> None:
+        raise UsageError(f"it aims at {guarantees[0]}")
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(on_hosts, "shrink_on_hosts", search)
-    assert error in onethrone("shrink", unpack("real-system"), "--promise", promise, "--trust").expect(254).stderr
+    assert error in onethrone("shrink", unpack("real-system"), "--guarantee", guarantee, "--trust").expect(254).stderr

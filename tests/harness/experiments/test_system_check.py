@@ -192,9 +192,9 @@ def thing(text: str = THING) -> System:
 
 
 def test_the_schedule_asks_a_leader_to_step_down_only_if_it_can() -> None:
-    for text, kinds in ((THING, ["kill", "partition", "step-down"]), (POLLED, ["kill", "partition"])):
+    for text, fault_types in ((THING, ["kill", "partition", "step-down"]), (POLLED, ["kill", "partition"])):
         schedule = schedules.parse(smoke_run.schedule_for(thing(text), HOSTS).to_json())
-        assert [fault.kind for fault in schedule.faults] == kinds
+        assert [fault.type for fault in schedule.faults] == fault_types
 
 
 @pytest.mark.parametrize(
@@ -264,7 +264,7 @@ def test_a_request_to_step_down_is_checked_by_its_effect(outcome: Any, role: str
     ("outcome", "codes", "members"),
     [("ok", ["change-works", "list-works"], ["n1", "n2"]), ("info", ["change-fails", "list-fails"], ["n1"])],
 )
-def test_a_change_of_members_is_checked_by_the_lists(outcome: Any, codes: list[str], members: list[str]) -> None:
+def test_a_membership_change_is_checked_by_the_lists(outcome: Any, codes: list[str], members: list[str]) -> None:
     step = {"change": "f4.1", "action": "add-voter", "host": "n2"}
     ops = [
         Op(0, 0, "controller", "info", "run", {"ensemble": {"n1": {"sid": 1}, "n2": {"sid": 2, "role": "spare"}}}),
@@ -276,20 +276,20 @@ def test_a_change_of_members_is_checked_by_the_lists(outcome: Any, codes: list[s
     assert smoke_run.last_members(ops) == members
 
 
-def test_each_promise_is_judged_or_says_why_not() -> None:
+def test_each_guarantee_is_checked_or_says_why_not() -> None:
     run = {"unjudged": ["votes", "convergence"], "why": {}}
-    unread = Result("stepping-down", "unknown", unknown=[Reason("not-reported", "no report")], judged=False)
+    unread = Result("stepping-down", "unknown", inconclusive=[Reason("not-reported", "no report")], checked=False)
     results = [
         Result("unique-leader", True),
-        Result("votes", "unknown", judged=False),
-        Result("linearizable-reads", True, judged=False),
-        Result("convergence", True, stats={"bound_s": 9, "longest_without_leader_s": 2.5}, judged=False),
+        Result("votes", "unknown", checked=False),
+        Result("linearizable-reads", True, checked=False),
+        Result("convergence", True, stats={"deadline_s": 9, "longest_without_leader_s": 2.5}, checked=False),
         unread,
     ]
-    needs = explain.claim_needs(thing(POLLED))
+    needs = explain.guarantee_needs(thing(POLLED))
     ops, verdict = [Op(0, 0, "controller", "info", "run", run)], Verdict(True, "", [], results, [], {}, {})
-    findings = list(smoke_run.check_promises(ops, verdict, needs))
-    assert [one.code for one in findings] == ["held", "not-claimed", "not-claimed", "could-claim", "cannot-judge"]
+    findings = list(smoke_run.check_guarantees(ops, verdict, needs))
+    assert [one.code for one in findings] == ["held", "not-enforced", "not-enforced", "could-enforce", "cannot-check"]
     assert "needs [clients]" in findings[2].message
     assert 'convergence = "10s"' in findings[3].remedy
 
@@ -299,7 +299,7 @@ def test_each_promise_is_judged_or_says_why_not() -> None:
     [
         (smoke_run.KILL, "no leader", "no-failover"),
         (smoke_run.KILL, "led", "detect-too-short"),
-        (smoke_run.CUT, "no leader", "detect-too-short"),
+        (smoke_run.PARTITION, "no leader", "detect-too-short"),
     ],
 )
 def test_a_first_failover_that_fails_points_to_learners(fault: str, outcome: Any, code: str) -> None:

@@ -31,7 +31,7 @@ from onethrone.harness.series.runner import Ended, Request, Series
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule, parse
 from tests.journeys.command import onethrone
 from tests.support.failover_results import measured, row
@@ -133,7 +133,7 @@ class SimulatedSeries(Series):
 
     def _simulate(self, plan: Plan, schedule: Schedule | None) -> RunRecord:
         system = system_of(plan)
-        lacking = {backend.name: "its disk is a toy" for backend in KINDS["disk-slow"].backends}
+        lacking = {backend.name: "its disk is a toy" for backend in FAULT_TYPES["disk-slow"].backends}
         hosts = {
             name: own | lacking for name, own in run_schedule.perfect_capabilities(host_names(plan), system).items()
         }

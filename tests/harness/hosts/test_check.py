@@ -12,7 +12,7 @@ from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.check import HostFinding, HostReport, check_hosts, render
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.sudo]
@@ -72,7 +72,12 @@ def test_an_capability_agrees_with_what_the_kernel_does(lab: Lab, reports: dict[
 
 def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> None:
     of_the_system_and_the_plan = {"step-down", "releases", "data-dir", "data-copy", "host-clock"}
-    needs = {backend.name for kind in KINDS.values() if "by" not in kind.request for backend in kind.backends}
+    needs = {
+        backend.name
+        for fault_type in FAULT_TYPES.values()
+        if "by" not in fault_type.request
+        for backend in fault_type.backends
+    }
     assert needs - of_the_system_and_the_plan <= reports[FINE].capabilities.keys()
 
 
@@ -89,7 +94,7 @@ def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: 
     assert report.capabilities["nft"] != ""
     lacking = whats(report, "lacking")
     assert "partition" in lacking
-    assert KINDS["slow"].why_not(report.capabilities), "a rule of nftables puts packets into its queue"
+    assert FAULT_TYPES["slow"].why_not(report.capabilities), "a rule of nftables puts packets into its queue"
     assert all(finding.remedy for finding in report.findings if finding.level != "fine")
 
 
@@ -128,7 +133,7 @@ def test_a_kernel_without_one_feature_of_nftables_loses_only_the_faults_that_nee
     needing = {
         "numgen": {"loss", "duplicate"},
         "limit": {"rate"},
-        "reject": {"refuse", "cut-clients"},
+        "reject": {"refuse", "isolate-clients"},
         "dup": {"duplicate"},
     }
     with Lab.up(len(needing) + 1) as lab:
@@ -136,10 +141,10 @@ def test_a_kernel_without_one_feature_of_nftables_loses_only_the_faults_that_nee
             with Remote(name, lab.ssh_config) as remote:
                 remote.run(NFT_WITHOUT.format(feature=feature))
         *spoiled, whole = check_hosts(list(lab.hosts), lab.ssh_config)
-    possible = [kind for kind in KINDS.values() if not kind.why_not(whole.capabilities)]
-    for report, (feature, kinds) in zip(spoiled, needing.items(), strict=True):
-        reasons = {kind.name: why for kind in possible if (why := kind.why_not(report.capabilities))}
-        assert reasons.keys() == kinds
+    possible = [fault_type for fault_type in FAULT_TYPES.values() if not fault_type.why_not(whole.capabilities)]
+    for report, (feature, fault_types) in zip(spoiled, needing.items(), strict=True):
+        reasons = {fault_type.name: why for fault_type in possible if (why := fault_type.why_not(report.capabilities))}
+        assert reasons.keys() == fault_types
         assert all(f"nftables lacks {feature}" in why for why in reasons.values())
         assert f"modprobe nft_{feature}" in render([report])
 

@@ -315,18 +315,18 @@ def test_servers_are_not_blamed_for_a_leader_that_their_hosts_prevented(lab: Lab
     verdict = check(run)
     assert verdict.valid == "unknown"
     assert not verdict.violations
-    assert "hindered" in {reason.code for reason in verdict.unknown}
+    assert "hindered" in {reason.code for reason in verdict.inconclusive}
     for name in NAMES:
         assert on_host(lab, name, "ls /var/lib/onethrone") == ""
 
 
-def test_servers_whose_hosts_reach_each_other_break_convergence_without_a_first_leader(
+def test_servers_whose_hosts_reach_each_other_violate_convergence_without_a_first_leader(
     lab: Lab, tmp_path: Path
 ) -> None:
     system = '[system."tests.toys.claimant:Claimant"]\nvotes = 9\n'  # of three servers
     code, run = run_without_leader(tmp_path, NEVER + system)
     assert code == 1
-    assert check(run).broken == ["convergence"]
+    assert check(run).violated == ["convergence"]
     (end,) = [op.value for op in read(run) if op.f == "end"]
     assert "hindered" not in end
 
@@ -334,7 +334,7 @@ def test_servers_whose_hosts_reach_each_other_break_convergence_without_a_first_
 # ---- campaigns -------------------------------------------------------------------------------------------------------
 
 
-def test_a_campaign_is_refused_before_the_night_when_a_place_cannot_give_runs(lab: Lab, tmp_path: Path) -> None:
+def test_a_campaign_is_refused_before_it_starts_when_a_place_cannot_give_runs(lab: Lab, tmp_path: Path) -> None:
     with Remote("n3", lab.ssh_config) as remote:
         remote.put(FIREWALLD.encode(), "/root/rules")
         remote.run("nft -f /root/rules")

@@ -24,7 +24,7 @@ from onethrone.harness.importer.run import ImportOptions, write_history
 from onethrone.harness.importer.sources import open_sources
 from onethrone.harness.results import folder as folders
 from onethrone.harness.systems import registry
-from tests.checker.referee.trial import judge
+from tests.checker.referee.trial import referee_answers
 
 START = datetime(2031, 3, 4, 10, tzinfo=UTC)
 
@@ -103,7 +103,7 @@ class Import:
 
     @property
     def codes(self) -> list[str]:
-        return [reason.code for reason in self.verdict.unknown]
+        return [reason.code for reason in self.verdict.inconclusive]
 
     def wall_time(self, time: int) -> str:
         moment = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=(self.imported.started_at_ns + time) // 1000)
@@ -117,8 +117,8 @@ def import_paths(tmp_path: Path, *arguments: str | Path, **keywords: Any) -> Imp
     with open_sources([str(argument) for argument in arguments]) as sources:
         write_history(folder, sources, formats, Calendar(options.zone, options.year), options)
     ops, verdict = list(read(folder.path)), check(folder.path)
-    assert {False: "invalid", "unknown": "unknown"}[verdict.valid] in judge(folder.history)["verdict"]
-    assert "events-missing" not in [reason.code for reason in verdict.unknown]
+    assert {False: "failed", "unknown": "inconclusive"}[verdict.valid] in referee_answers(folder.history)["verdict"]
+    assert "events-missing" not in [reason.code for reason in verdict.inconclusive]
     return Import(folder.path, ops, msgspec.convert(ops[0].value["imported"], Imported), verdict)
 
 

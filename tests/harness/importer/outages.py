@@ -130,7 +130,7 @@ def views(logs: Logs, outages: Sequence[Outage]) -> Iterator[tuple[str, str, Log
 # ---- the story -------------------------------------------------------------------------------------------------------
 
 
-def story(paths: Sequence[str], system: str, results: Path) -> tuple[Incident, int]:
+def import_incident(paths: Sequence[str], system: str, results: Path) -> tuple[Incident, int]:
     """What an import finds, and its time 0 in nanoseconds since 1970."""
     folder = folders.create(results, "incident")
     with open_sources(paths) as sources:
@@ -206,7 +206,9 @@ def measure(system: str, run: Path) -> Iterator[tuple[str, str, Comparison]]:
             for host, lines in logs.items():
                 Path(temporary, host).write_text("".join(f"{line}\n" for _, line in lines))
             try:
-                summary, origin = story([f"{host}={temporary}/{host}" for host in logs], system, Path(temporary))
+                summary, origin = import_incident(
+                    [f"{host}={temporary}/{host}" for host in logs], system, Path(temporary)
+                )
             except UsageError:  # no line is about an election
                 continue
         for outcome, detail in compare(summary, origin, outages):

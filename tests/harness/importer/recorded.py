@@ -29,21 +29,21 @@ TARGETS = {
 def schedule(target: Target) -> list[dict[str, Any]]:
     long_ms = 1500 * target.detect_s
     faults: list[dict[str, Any]] = [
-        {"kind": "kill"},
-        {"kind": "disk-slow", "delay_ms": 600_000},
-        {"kind": "pause"},
-        {"kind": "delay", "delay_ms": long_ms},
-        {"kind": "new-address", "late_s": 2},
-        {"kind": "partition"},
-        {"kind": "cpu-throttle", "percent": 5, "period_ms": long_ms},
-        {"kind": "disk-slow", "delay_ms": long_ms // 2},
-        {"kind": "loss", "percent": 80},
-        {"kind": "dns", "answer": "nxdomain", "targets": "all", "id": "dns"},
-        {"kind": "kill", "with": "dns", "for": 2},
-        {"kind": "remove-member", "min_voters": 2},
+        {"type": "kill"},
+        {"type": "disk-slow", "delay_ms": 600_000},
+        {"type": "pause"},
+        {"type": "delay", "delay_ms": long_ms},
+        {"type": "new-address", "late_s": 2},
+        {"type": "partition"},
+        {"type": "cpu-throttle", "percent": 5, "period_ms": long_ms},
+        {"type": "disk-slow", "delay_ms": long_ms // 2},
+        {"type": "loss", "percent": 80},
+        {"type": "dns", "answer": "nxdomain", "targets": "all", "id": "dns"},
+        {"type": "kill", "with": "dns", "for": 2},
+        {"type": "remove-member", "min_voters": 2},
     ]
     usual = {"targets": "leader", "for": target.detect_s * 1.5 + 3}
-    return [usual | fault for fault in faults if not {fault["kind"], fault.get("with")} & {*target.lacks}]
+    return [usual | fault for fault in faults if not {fault["type"], fault.get("with")} & {*target.lacks}]
 
 
 def record(system: str, folder: Path) -> Path:

@@ -71,7 +71,7 @@ def test_many_gaps_take_few_lines_and_keep_each_cause(tmp_path: Path) -> None:
     assert (len(text.splitlines()) <= 10, "denied it access" in text, "did not answer in time" in text) == (True,) * 3
 
 
-def test_a_file_that_was_not_read_is_the_main_doubt(tmp_path: Path) -> None:
+def test_a_file_that_was_not_read_is_the_mauncertain(tmp_path: Path) -> None:
     text = imported(tmp_path, a=log("klog", "00:00 successfully acquired lease ns/x"), notes="call Sam\n").text
     assert "notes.log" in text.partition("  Unknown  ")[2].splitlines()[0]
 
@@ -100,8 +100,8 @@ def test_a_primary_that_was_watched_for_long_has_answered(tmp_path: Path) -> Non
     assert [gap.old_leader for gap in result.incident.gaps] == ["192.0.2.1:6379"]
 
 
-@pytest.mark.parametrize(("answers", "kinds"), [(False, []), (True, ["kill"])])
-def test_a_peer_that_never_answered_is_no_fault(tmp_path: Path, answers: bool, kinds: list[str]) -> None:
+@pytest.mark.parametrize(("answers", "fault_types"), [(False, []), (True, ["kill"])])
+def test_a_peer_that_never_answered_is_no_fault(tmp_path: Path, answers: bool, fault_types: list[str]) -> None:
     lines = [
         "00:00 initial configuration: index=4 servers=[{Suffrage:Voter ID:x Address:192.0.2.9:8300}]",
         "00:01 election won: term=3 tally=2",
@@ -110,7 +110,7 @@ def test_a_peer_that_never_answered_is_no_fault(tmp_path: Path, answers: bool, k
         "03:00 updating configuration: command=RemoveServer server-id=x",
     ]
     text = log("plain", *(f"{line[:5]} [INFO]  agent.server.raft: {line[6:]}" for line in lines))
-    assert [fault["kind"] for fault in imported(tmp_path, a=text).faults] == kinds
+    assert [fault["type"] for fault in imported(tmp_path, a=text).faults] == fault_types
 
 
 @pytest.mark.parametrize(

@@ -53,17 +53,17 @@ REIGNS = {
 LOCK = "error retrieving resource lock ns/x: "
 
 
-class Story(NamedTuple):
+class ImportSummary(NamedTuple):
     cause: str
     faults: list[dict[str, Any]]
     text: str
 
     @property
-    def kinds(self) -> list[str]:
-        return [fault["kind"] for fault in self.faults]
+    def fault_types(self) -> list[str]:
+        return [fault["type"] for fault in self.faults]
 
 
-def story_of(path: Path, folder: Path) -> Story:
+def summary_of(path: Path, folder: Path) -> ImportSummary:
     result = import_paths(folder, path)
     summary, schedule = incident.of_history(result.folder), result.folder / "schedule.toml"
     guess.write(result.folder, summary)
@@ -71,20 +71,20 @@ def story_of(path: Path, folder: Path) -> Story:
     if schedule.exists():
         written_schedule.load(schedule)
         faults = tomllib.loads(schedule.read_text())["fault"]
-    return Story(gap.cause if gap else "", faults, incident_text.render(result.folder, result.verdict, summary))
+    return ImportSummary(gap.cause if gap else "", faults, incident_text.render(result.folder, result.verdict, summary))
 
 
-def fell(system: str, message: str, folder: Path, at: str = "10:19:59") -> Story:
+def fell(system: str, message: str, folder: Path, at: str = "10:19:59") -> ImportSummary:
     """A server leads from 10:00, logs the message, and steps down at 10:20."""
     lines = zip(("10:00:00", at, "10:20:00"), (REIGNS[system][0], message, REIGNS[system][1]), strict=True)
     (folder / "a.log").write_text("".join(LAYOUTS[system].format(*line) + "\n" for line in lines))
-    return story_of(folder / "a.log", folder)
+    return summary_of(folder / "a.log", folder)
 
 
 @pytest.mark.parametrize("system", REIGNS)
 def test_every_reader_shows_a_full_disk(system: str, tmp_path: Path) -> None:
     result = fell(system, f"cannot write {'/deep' * 200}: no space left on device", tmp_path)
-    assert (result.cause, [(f["kind"], f["targets"]) for f in result.faults]) == (
+    assert (result.cause, [(f["type"], f["targets"]) for f in result.faults]) == (
         "disk-full",
         [("disk-full", "leader")],
     )
@@ -92,7 +92,7 @@ def test_every_reader_shows_a_full_disk(system: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("system", "message", "cause", "kinds"),
+    ("system", "message", "cause", "fault_types"),
     [
         ("etcd", "wal: sync duration of 4.5s, expected less than 1s", "disk-slow", ["disk-slow"]),
         ("etcd", "wal: failed to save: input/output error", "disk-failed", ["disk-failing"]),
@@ -114,12 +114,12 @@ def test_every_reader_shows_a_full_disk(system: str, tmp_path: Path) -> None:
     ],
 )
 def test_the_line_before_a_fall_is_its_cause(
-    system: str, message: str, cause: str, kinds: list[str], tmp_path: Path
+    system: str, message: str, cause: str, fault_types: list[str], tmp_path: Path
 ) -> None:
     result = fell(system, message, tmp_path)
-    assert (result.cause, result.kinds) == (cause, kinds)
-    assert (incident_text.NO_GUESS in result.text) == (not kinds)
-    assert ("--store kubernetes --candidate" in result.text) == (system == "client-go" and bool(kinds))
+    assert (result.cause, result.fault_types) == (cause, fault_types)
+    assert (incident_text.NO_GUESS in result.text) == (not fault_types)
+    assert ("--store kubernetes --candidate" in result.text) == (system == "client-go" and bool(fault_types))
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_an_old_or_unrelated_trouble_is_no_cause(message: str, at: str, tmp_path
 
 
 @pytest.mark.parametrize(
-    ("name", "cause", "kinds", "words"),
+    ("name", "cause", "fault_types", "words"),
     [
         ("sentinel-dns", "unresolved", ["refuse"], "could not resolve the address of cache-0.example.test"),
         ("zk-leader-cannot-write", "disk-full", ["disk-full"], "No space left on device"),
@@ -143,9 +143,9 @@ def test_an_old_or_unrelated_trouble_is_no_cause(message: str, at: str, tmp_path
         ("consul-leader-died", "crashed", ["kill"], "192.0.2.11 crashed.\n"),
     ],
 )
-def test_a_sample_gives_its_cause(name: str, cause: str, kinds: list[str], words: str, tmp_path: Path) -> None:
-    result = story_of(TESTS / "logs" / f"{name}.log", tmp_path)
-    assert (result.cause, result.kinds) == (cause, kinds)
+def test_a_sample_gives_its_cause(name: str, cause: str, fault_types: list[str], words: str, tmp_path: Path) -> None:
+    result = summary_of(TESTS / "logs" / f"{name}.log", tmp_path)
+    assert (result.cause, result.fault_types) == (cause, fault_types)
     assert words in result.text
 
 
@@ -177,7 +177,7 @@ def test_an_import_opens_no_connection_and_resolves_no_name(tmp_path: Path) -> N
 
 def test_a_reason_to_resign_is_quoted(tmp_path: Path) -> None:
     result = fell("zookeeper", "Shutdown called\njava.lang.Exception: shutdown Leader! reason: zxid rolled", tmp_path)
-    assert (result.cause, result.kinds, '1: "zxid rolled"' in result.text) == ("resigned", [], True)
+    assert (result.cause, result.fault_types, '1: "zxid rolled"' in result.text) == ("resigned", [], True)
 
 
 def test_a_leader_whose_connections_had_closed_lost_its_quorum(tmp_path: Path) -> None:

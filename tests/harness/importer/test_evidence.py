@@ -48,7 +48,7 @@ def imported(folder: Path, **logs: str) -> Result:
     incident, schedule = of_history(result.folder), result.folder / "schedule.toml"
     guess.write(result.folder, incident)
     faults = tomllib.loads(schedule.read_text())["fault"] if schedule.exists() else []
-    return Result(incident, brief(result.folder, result.verdict, incident), [fault["kind"] for fault in faults])
+    return Result(incident, brief(result.folder, result.verdict, incident), [fault["type"] for fault in faults])
 
 
 # ---- Patroni: why a primary lost its lock ----------------------------------------------------------------------------

@@ -98,12 +98,12 @@ def test_a_follower_that_names_no_leader_synchronizes_with_the_only_one(tmp_path
     assert list(leader.followers.values()) == [leader.since + 10**9]
 
 
-def story_of(tmp_path: Path, *messages: str) -> tuple[Incident, list[str]]:
+def incident_of(tmp_path: Path, *messages: str) -> tuple[Incident, list[str]]:
     """The incident in a log with one message a second, and the kinds of fault that are guessed from it."""
     folder = import_texts(tmp_path, log(*messages)).folder
     guess.write(folder, incident := of_history(folder))
     path = folder / "schedule.toml"
-    return incident, [fault["kind"] for fault in tomllib.loads(path.read_text())["fault"]] if path.exists() else []
+    return incident, [fault["type"] for fault in tomllib.loads(path.read_text())["fault"]] if path.exists() else []
 
 
 TIMEOUT = '[WARN] raft: Heartbeat timeout from "" reached, starting election'
@@ -118,22 +118,24 @@ CANDIDATE = f"{NODE} [Candidate] entering Candidate state in term 3"
     ],
 )
 def test_a_late_line_gives_the_state_where_no_other_does(tmp_path: Path, messages: tuple[str, ...]) -> None:
-    incident, faults = story_of(tmp_path, *messages)
+    incident, faults = incident_of(tmp_path, *messages)
     assert ([gap.length_ns for gap in incident.gaps], faults) == ([3 * 10**9], [])
 
 
 def test_a_late_line_does_not_end_the_next_leadership(tmp_path: Path) -> None:
-    incident, _ = story_of(tmp_path, f"{NODE} [Leader] entering Leader state", "[INFO] consul: cluster leadership lost")
+    incident, _ = incident_of(
+        tmp_path, f"{NODE} [Leader] entering Leader state", "[INFO] consul: cluster leadership lost"
+    )
     assert [leader.until for leader in incident.leaders] == [None]
 
 
 def test_no_fault_is_guessed_for_a_server_that_never_had_a_leader(tmp_path: Path) -> None:
-    assert story_of(tmp_path, f"{NODE} [Follower] entering Follower state", TIMEOUT, CANDIDATE)[1] == []
+    assert incident_of(tmp_path, f"{NODE} [Follower] entering Follower state", TIMEOUT, CANDIDATE)[1] == []
 
 
 def test_one_timeout_is_one_fault(tmp_path: Path) -> None:
     messages = ["a1 became candidate at term 3", "raft.node: a1 lost leader b2 at term 3"]
-    assert story_of(tmp_path, *(f"I | raft: {text}" for text in messages))[1] == ["partition"]
+    assert incident_of(tmp_path, *(f"I | raft: {text}" for text in messages))[1] == ["partition"]
 
 
 @pytest.mark.parametrize(
@@ -144,12 +146,12 @@ def test_one_timeout_is_one_fault(tmp_path: Path) -> None:
     ],
 )
 def test_a_follower_names_the_leader_that_it_leaves(tmp_path: Path, message: str, leader: str) -> None:
-    incident, faults = story_of(tmp_path, message)
+    incident, faults = incident_of(tmp_path, message)
     assert ([(gap.old_leader, gap.cause) for gap in incident.gaps], faults) == ([(leader, "unknown")], [])
 
 
 def test_the_start_of_an_excerpt_is_no_sign_of_life(tmp_path: Path) -> None:
-    incident, _ = story_of(
+    incident, _ = incident_of(
         tmp_path, "INFO: demoted self because DCS is not accessible", "INFO: promoted self to leader"
     )
     assert [gap.at_most_ns for gap in incident.gaps] == [None]
@@ -157,18 +159,20 @@ def test_the_start_of_an_excerpt_is_no_sign_of_life(tmp_path: Path) -> None:
 
 def test_patroni_stops_leading_before_it_has_been_demoted(tmp_path: Path) -> None:
     messages = ["ERROR: failed to update leader lock", "INFO: demoted self", "INFO: promoted self to leader"]
-    assert [gap.length_ns for gap in story_of(tmp_path, *messages)[0].gaps] == [2 * 10**9]
+    assert [gap.length_ns for gap in incident_of(tmp_path, *messages)[0].gaps] == [2 * 10**9]
 
 
 def test_the_sentinel_that_runs_a_failover_is_not_the_primary(tmp_path: Path) -> None:
-    incident, _ = story_of(
+    incident, _ = incident_of(
         tmp_path, "# +try-failover master m 192.0.2.1 6379", "# +elected-leader master m 192.0.2.1 6379"
     )
     assert [leader.host for leader in incident.leaders] == ["192.0.2.1:6379"]
 
 
 def test_groups_that_elect_a_leader_have_not_kept_it(tmp_path: Path) -> None:
-    incident, _ = story_of(tmp_path, *(f"[INF] JetStream cluster new stream leader for 'A > {name}'" for name in "st"))
+    incident, _ = incident_of(
+        tmp_path, *(f"[INF] JetStream cluster new stream leader for 'A > {name}'" for name in "st")
+    )
     assert Wording(incident, RAFT, WallClock(0, "", False), []).headline().startswith("Each of 2 groups got a leader")
 
 

@@ -20,7 +20,7 @@ def sample(name: str, grep: str = "", lines: slice = slice(None)) -> str:
     return "".join(line for line in text.splitlines(keepends=True)[lines] if re.search(grep, line))
 
 
-def story_of(tmp_path: Path, *logs: str) -> tuple[str, list[Bounds]]:
+def summary_of(tmp_path: Path, *logs: str) -> tuple[str, list[Bounds]]:
     """The text, and the bounds of each gap that has lost a leader, or else of the last one, in seconds."""
     result = import_texts(tmp_path, {f"n{number}": log for number, log in enumerate(logs)})
     summary = of_history(result.folder)
@@ -130,32 +130,32 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
 @pytest.mark.parametrize("name", CASES)
 def test_a_gap_has_honest_bounds(tmp_path: Path, name: str) -> None:
     log, phrase, bounds = CASES[name]
-    text, stated = story_of(tmp_path, log)
+    text, stated = summary_of(tmp_path, log)
     assert (phrase in text, stated) == (True, bounds), text
 
 
 def test_a_leader_whose_witnesses_have_no_more_log_does_not_lead_on(tmp_path: Path) -> None:
-    text, _ = story_of(tmp_path, zookeeper(1, "0 leads 3"), zookeeper(2, "500 starts"))
+    text, _ = summary_of(tmp_path, zookeeper(1, "0 leads 3"), zookeeper(2, "500 starts"))
     assert "(epoch 3), last seen at 10:00:00.000" in text
 
 
 def test_a_follower_whose_log_begins_with_its_timeout_has_seen_the_loss(tmp_path: Path) -> None:
     follower = raft(f"30:00 {TIMEOUT}a:8201", "30:02 election won: term=9")
-    text, _ = story_of(tmp_path, raft(f"00:00 {FOLLOWS}", "00:01 election won: term=8"), follower)
+    text, _ = summary_of(tmp_path, raft(f"00:00 {FOLLOWS}", "00:01 election won: term=8"), follower)
     assert "lost the lead at 14:30:00; n1 took over after at least 2.00 s" in text
 
 
 def test_a_short_lower_bound_never_stands_alone_in_the_headline(tmp_path: Path) -> None:
     follows = FOLLOWS.replace("at a:", "at b:").replace("leader-address=", "leader-address=a:8201")
     log = raft(f"00:00 {follows}", f"01:00 {TIMEOUT}a:8201", "01:01 election won: term=9")
-    text, _ = story_of(tmp_path, log.replace("01:01.000", "01:00.043"))
+    text, _ = summary_of(tmp_path, log.replace("01:01.000", "01:00.043"))
     assert "after at least 43 ms and at most 1 min" in text.splitlines()[0]
 
 
 @pytest.mark.parametrize("servers", [1, 3])
 def test_one_log_does_not_prove_who_leads_at_its_end(tmp_path: Path, servers: int) -> None:
     logs = [zookeeper(1, "0 leads 3"), zookeeper(2, "0 follows 1 3"), zookeeper(3, "0 follows 1 3")]
-    text, _ = story_of(tmp_path, *logs[:servers])
+    text, _ = summary_of(tmp_path, *logs[:servers])
     assert ("the last seconds are uncertain" in text) == (servers == 1)
 
 
@@ -166,4 +166,4 @@ def test_without_epochs_another_may_have_led_while_a_lone_leader_was_long_away(
     wins = "Self is new JetStream cluster metadata leader"
     lines = {"00:00": wins, "00:10": "JetStream cluster no metadata leader", back_at: wins}
     log = "".join(f"[7] 2031/03/04 10:{at}.000000 [INF] {text}\n" for at, text in lines.items())
-    assert story_of(tmp_path, log)[1][0][0] == least_s
+    assert summary_of(tmp_path, log)[1][0][0] == least_s

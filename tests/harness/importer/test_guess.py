@@ -58,7 +58,7 @@ def guessed(folder: Path, events: str, run_as: str = "etcd", version: str = "") 
 
 
 @pytest.mark.parametrize(
-    ("events", "kind", "alternative"),
+    ("events", "fault_type", "alternative"),
     [
         ("110 1 started; 111 1 follows 2 2", "kill", ""),
         ("100.5 1 stopped; 110 1 started", "stop", ""),
@@ -74,17 +74,17 @@ def guessed(folder: Path, events: str, run_as: str = "etcd", version: str = "") 
     ],
 )
 def test_a_lost_leader_becomes_one_fault_on_the_leader(
-    events: str, kind: str, alternative: str, tmp_path: Path
+    events: str, fault_type: str, alternative: str, tmp_path: Path
 ) -> None:
     (fault,) = guessed(tmp_path, f"{LED_BY_1}; {ELECTS_2}; {events}")
-    assert (fault["kind"], fault["targets"], fault["until"]) == (kind, "leader", "converged")
+    assert (fault["type"], fault["targets"], fault["until"]) == (fault_type, "leader", "converged")
     comments = (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
     assert comments.startswith("# A GUESS")
     assert f"cannot tell this fault from {alternative}" in comments if alternative else "cannot tell" not in comments
 
 
 @pytest.mark.parametrize(
-    ("events", "kind"),
+    ("events", "fault_type"),
     [
         ("100 3 looks; 110 3 follows 1 1", "partition"),
         ("50 3 waits; 100 3 looks; 110 3 waits", "partition"),
@@ -92,14 +92,14 @@ def test_a_lost_leader_becomes_one_fault_on_the_leader(
         ("100 1 peer-closed 3; 110 3 started", "kill"),
     ],
 )
-def test_a_lost_follower_becomes_a_fault_on_a_follower(events: str, kind: str, tmp_path: Path) -> None:
+def test_a_lost_follower_becomes_a_fault_on_a_follower(events: str, fault_type: str, tmp_path: Path) -> None:
     (fault,) = guessed(tmp_path, f"{LED_BY_1}; {events}")
-    assert (fault["kind"], fault["targets"], "until" in fault) == (kind, "follower", False)
-    assert 10 < float(fault["for"][:-1]) < 15 if kind != "kill" else fault["for"] == "10s"
+    assert (fault["type"], fault["targets"], "until" in fault) == (fault_type, "follower", False)
+    assert 10 < float(fault["for"][:-1]) < 15 if fault_type != "kill" else fault["for"] == "10s"
 
 
 @pytest.mark.parametrize(
-    ("events", "kinds"),
+    ("events", "fault_types"),
     [
         ("100 2 peer-closed 1; 110 1 started", ["kill"]),
         ("101 2 leader-timeout 1; 110 1 started", ["kill"]),
@@ -108,19 +108,21 @@ def test_a_lost_follower_becomes_a_fault_on_a_follower(events: str, kind: str, t
         ("100 2 started; 100 3 started; 100.5 2 peer-refused 1; 110 1 started", []),
     ],
 )
-def test_logs_may_begin_after_the_lost_leader_was_elected(events: str, kinds: list[str], tmp_path: Path) -> None:
+def test_logs_may_begin_after_the_lost_leader_was_elected(events: str, fault_types: list[str], tmp_path: Path) -> None:
     faults = guessed(tmp_path, f"{events}; {ELECTS_2}")
-    assert [(fault["kind"], fault["targets"]) for fault in faults] == [(kind, "leader") for kind in kinds]
+    assert [(fault["type"], fault["targets"]) for fault in faults] == [
+        (fault_type, "leader") for fault_type in fault_types
+    ]
 
 
 def test_logs_may_begin_after_a_lost_follower_joined(tmp_path: Path) -> None:
     faults = guessed(tmp_path, "1 3 leader-timeout 1; 1 3 looks; 5 1 peer-timeout 3; 9 3 follows 1 1")
-    assert [(fault["kind"], fault["targets"]) for fault in faults] == [("partition", "follower")]
+    assert [(fault["type"], fault["targets"]) for fault in faults] == [("partition", "follower")]
 
 
 def test_a_server_that_had_no_leader_when_the_others_lost_it_was_not_paused(tmp_path: Path) -> None:
     (fault,) = guessed(tmp_path, "0 1 leads 1; 1 3 looks; 9 1 peer-timeout 3; 14 3 follows 1 1")
-    assert fault["kind"] == "partition"
+    assert fault["type"] == "partition"
 
 
 def test_a_quiet_cluster_and_its_final_shutdown_give_no_schedule(tmp_path: Path) -> None:
@@ -128,10 +130,10 @@ def test_a_quiet_cluster_and_its_final_shutdown_give_no_schedule(tmp_path: Path)
     assert not (tmp_path / "plan.toml").exists()
 
 
-def test_a_leader_without_a_quorum_is_not_taken_for_cut_off_and_overlaps_are_kept(tmp_path: Path) -> None:
+def test_a_leader_without_a_quorum_is_not_taken_for_isolated_and_overlaps_are_kept(tmp_path: Path) -> None:
     down = "100 2 stopped; 400 3 stopped; 401 1 lost-quorum; 401 1 looks; 700 2 started; 700 3 started"
     first, second = guessed(tmp_path, f"{LED_BY_1}; {down}; 701 1 leads 2")
-    assert (first["kind"], first["targets"], first["for"]) == ("stop", "follower", "30s")
+    assert (first["type"], first["targets"], first["for"]) == ("stop", "follower", "30s")
     assert (second["targets"], second["with"], second["at"], second["for"]) == (
         "follower except @f1",
         "f1",
@@ -166,14 +168,14 @@ def test_a_system_that_no_run_can_start_gets_a_schedule_without_a_plan(tmp_path:
     assert not (tmp_path / "plan.toml").exists()
 
 
-@pytest.mark.parametrize(("system", "kind"), [("etcd", "remove-member"), ("nats", "stop"), ("nomad", "stop")])
+@pytest.mark.parametrize(("system", "fault_type"), [("etcd", "remove-member"), ("nats", "stop"), ("nomad", "stop")])
 def test_the_nearest_fault_stands_in_for_one_that_its_system_cannot_have(
-    system: str, kind: str, tmp_path: Path
+    system: str, fault_type: str, tmp_path: Path
 ) -> None:
-    assert [fault["kind"] for fault in guessed(tmp_path, f"{LED_BY_1}; 100 1 removed 3", system)] == [kind]
+    assert [fault["type"] for fault in guessed(tmp_path, f"{LED_BY_1}; 100 1 removed 3", system)] == [fault_type]
     assert (tmp_path / "plan.toml").exists()
     comments = (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
-    assert ('The logs suggest kind = "remove-member"' in comments) == (kind == "stop")
+    assert ('The logs suggest type = "remove-member"' in comments) == (fault_type == "stop")
 
 
 RARE_FAULTS = (
@@ -188,9 +190,9 @@ RARE_FAULTS = (
 @pytest.mark.parametrize("system", sorted({known.run_as for known in registry.log_formats()} - {"", "nats"}))
 def test_every_system_that_we_can_start_gets_a_plan_that_a_run_accepts(system: str, tmp_path: Path) -> None:
     faults = guessed(tmp_path, RARE_FAULTS, system)
-    suggested = {fault["kind"] for fault in faults}
+    suggested = {fault["type"] for fault in faults}
     suggested |= set(
-        re.findall(r'suggest kind = "(\S+)"', (tmp_path / "schedule.toml").read_text().replace("\n# ", " "))
+        re.findall(r'suggest type = "(\S+)"', (tmp_path / "schedule.toml").read_text().replace("\n# ", " "))
     )
     assert suggested >= {"step-down", "dns", "disk-full", "wipe", "remove-member"}
     plan = file.load(tmp_path / "plan.toml")

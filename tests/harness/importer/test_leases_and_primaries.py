@@ -123,7 +123,7 @@ def test_another_name_for_the_holder_is_no_other_leader(tmp_path: Path) -> None:
     assert [leader.host for leader in incident.leaders] == ["a"]
 
 
-def test_sentinel_s_story_is_about_the_primary(tmp_path: Path) -> None:
+def test_sentinel_s_explanation_is_about_the_primary(tmp_path: Path) -> None:
     result = import_paths(tmp_path, TESTS / "logs" / "sentinel-failover.log")
     (gap,) = of_history(result.folder).gaps
     assert (gap.at_least_ns, gap.at_most_ns, gap.failed_elections) == (61_500_000_000, None, 1)

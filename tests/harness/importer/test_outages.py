@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.report.changes.incident_file import Gap, Incident, Leader
-from tests.harness.importer.outages import Outage, compare, story
+from tests.harness.importer.outages import Outage, compare, import_incident
 
 EXCERPTS = Path(__file__).parent / "excerpts"
 OUTAGES = {
@@ -36,7 +36,7 @@ OUTAGES = {
 
 @pytest.mark.parametrize("name", OUTAGES)
 def test_the_true_outages_lie_within_the_bounds(name: str, tmp_path: Path) -> None:
-    summary, _ = story([str(EXCERPTS / f"{name}.log")], name.partition("-")[0], tmp_path)
+    summary, _ = import_incident([str(EXCERPTS / f"{name}.log")], name.partition("-")[0], tmp_path)
     comparisons = list(compare(summary, 0, [Outage(*times) for times in OUTAGES[name]]))
     assert comparisons
     assert not [comparison for comparison in comparisons if comparison.outcome in ("wrong", "missed")]

@@ -113,4 +113,4 @@ def test_the_headline_and_the_guess(tmp_path: Path, opening: str, lines: str, he
     assert re.search(headline, render(result.folder, result.verdict).splitlines()[0])
     guess.write(result.folder, of_history(result.folder))
     schedule = "".join(path.read_text() for path in result.folder.glob("schedule.toml"))
-    assert re.findall('(?m)^kind = "(.*)"', schedule) == faults
+    assert re.findall('(?m)^type = "(.*)"', schedule) == faults

@@ -15,7 +15,7 @@ A, C = "a1" * 8, "c3" * 8
 Z = ["10:00:00.622 2 follows 3", "10:20:00.010 2 looks", "10:20:00.231 2 is elected", "10:20:00.300 2 leads 6"]
 E = [f"10:00:00.300 {A} follows {C} 7", f"10:20:01.200 {A} looks", f"10:20:01.210 {A} leads 8"]
 E_IN_SECONDS = [f"10:00:00.000 {A} follows {C} 7", f"10:20:01.000 {A} looks", f"10:20:01.000 {A} leads 8"]
-STORIES = {
+EXPECTED_LINES = {
     **dict.fromkeys(["zk-control", "zk-hadoop-layout", "zk-ecs-json", "zk-kubectl-prefix", "zk-cri"], Z),
     "zk-compose-interleaved": [*Z, "10:20:00.310 1 follows"],
     "zk-rotated": Z[2:],
@@ -49,7 +49,7 @@ STORIES = {
 }
 
 
-def story(result: Import) -> list[str]:
+def summary_lines(result: Import) -> list[str]:
     """Each state and symptom in words.  Servers go by the first name that the logs have for them."""
     names = {host: [*server.names, "?"][0] for host, server in result.imported.servers.items()}
     by_sid = {entry["sid"]: names[host] for host, entry in result.ops[0].value["ensemble"].items()}
@@ -70,19 +70,19 @@ def story(result: Import) -> list[str]:
     return lines
 
 
-def test_every_sample_has_a_story() -> None:
-    assert {path.stem for path in LOGS.iterdir()} == STORIES.keys()
+def test_every_sample_has_an_explanation() -> None:
+    assert {path.stem for path in LOGS.iterdir()} == EXPECTED_LINES.keys()
 
 
-@pytest.mark.parametrize("name", STORIES)
-def test_a_sample_gives_its_story(name: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", EXPECTED_LINES)
+def test_a_sample_gives_its_explanation(name: str, tmp_path: Path) -> None:
     result = import_paths(tmp_path, LOGS / f"{name}.log")
-    lines = story(result)
-    assert set(STORIES[name]) <= set(lines), lines
+    lines = summary_lines(result)
+    assert set(EXPECTED_LINES[name]) <= set(lines), lines
     assert not [line for line in lines if line.endswith("leads 7")]
     assert (result.verdict.valid, result.codes) == ("unknown", ["faults-unknown"])
     (file,) = result.imported.files
-    assert file.understood + sum(file.skipped.values()) == file.lines >= len(STORIES[name])
+    assert file.understood + sum(file.skipped.values()) == file.lines >= len(EXPECTED_LINES[name])
     assert len(incident.of_history(result.folder).leaders) >= len(result.leaders)
 
 

@@ -62,7 +62,7 @@ def test_lines_that_a_file_repeats_are_read_once(tmp_path: Path) -> None:
     assert ([epoch for _, epoch in result.leaders], result.imported.clocks["server-1"].steps) == ([1, 3], 0)
 
 
-def test_interleaved_lines_that_name_no_writer_never_accuse(tmp_path: Path) -> None:
+def test_interleaved_lines_that_name_no_writer_never_fail_the_run(tmp_path: Path) -> None:
     lines = [zookeeper(1, "0 starts"), zookeeper(2, "1 starts")]
     for sid in (1, 2):
         lines += [zookeeper(sid, f"{2 * sid} follows 3"), zookeeper(sid, f"{2 * sid + 1} leads 5", names_writer=False)]
@@ -107,7 +107,9 @@ def test_a_log_of_which_nothing_is_understood_is_an_error(text: str, problem: st
 
 
 @pytest.mark.slow
-def test_the_command_makes_a_folder_that_check_judges_alike(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_makes_a_folder_that_check_gives_the_same_verdict(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "one.log").write_text(zookeeper(1, ONE))
     (tmp_path / "two.log").write_text(zookeeper(2, TWO.replace("leads 2", "leads 1")))
     code, out, _ = command(
@@ -122,10 +124,10 @@ def test_the_command_makes_a_folder_that_check_judges_alike(tmp_path: Path, caps
 
 
 @pytest.mark.slow
-def test_the_api_returns_a_run_that_is_never_valid(tmp_path: Path) -> None:
+def test_the_api_returns_a_run_that_never_passes(tmp_path: Path) -> None:
     (tmp_path / "one.log").write_text(zookeeper(1, ONE))
     run = onethrone.import_logs(tmp_path / "one.log", zone="+02:00", results=tmp_path / "results")
-    assert (run.valid, [reason.code for reason in run.unknown]) == ("unknown", ["faults-unknown"])
+    assert (run.valid, [reason.code for reason in run.inconclusive]) == ("unknown", ["faults-unknown"])
     with pytest.raises(UsageError, match=r"^zone: "):
         onethrone.import_logs(tmp_path / "one.log", zone="Mars", results=tmp_path / "results")
 

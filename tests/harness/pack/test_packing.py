@@ -74,7 +74,7 @@ FILES = {
   b: *a
   c: *a""",
 }
-OPTIONS = {"system": "thing.toml", "settings": [f"password={SECRET}Set"], "promises": ["checks.py:holds"]}
+OPTIONS = {"system": "thing.toml", "settings": [f"password={SECRET}Set"], "guarantees": ["checks.py:holds"]}
 PRIVATE = ("--upload", "server.key", "--upload", ".env", "--upload", "tls")
 NODE = {"store": "none", "candidate": "node src/index.js", "lease_time_s": 3}
 
@@ -185,7 +185,7 @@ def test_a_pack_has_no_secret_and_names_all_that_it_lacks(monkeypatch: pytest.Mo
 
 @pytest.mark.parametrize("password", ["a", "n1", "7", "leader", "kill", "info", "usurper", "ensemble", "thingd"])
 def test_a_common_password_leaves_the_history_as_it_is(password: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    run = failed(OPTIONS | {"settings": [f"password={password}"], "promises": []})
+    run = failed(OPTIONS | {"settings": [f"password={password}"], "guarantees": []})
     (run / "n2/server.log").write_text(f"{password} starts with --password {password}\n")
     first, *ops = (run / "history.jsonl").read_text().splitlines()
     verdict = check(run)
@@ -337,7 +337,7 @@ def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPa
     Path("thing.toml").write_text(re.sub("programs.*", "", THING))  # then no copy has a note of the sender's folder
     plan = plan_file.load(failed(OPTIONS) / "plan.toml")
     shutil.copytree(Path(plan.system).parent, "small/runs/1/now")
-    schedule = written_schedule.complete([{"kind": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
+    schedule = written_schedule.complete([{"type": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
     pytest_file.write(plan, schedule, measured("unique-leader", 3, 3), "", Path("small"))
     cases = [shrink_file.Case("unique-leader", folder=".", run="runs/1/now")]
     search = shrink_file.ShrunkOnHosts(

@@ -22,7 +22,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import Untrusted
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import plan_of
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.support.outputs import command, texts
 
 CHECKS = '''
@@ -59,12 +59,12 @@ def run(checks: Path) -> Path:
     """A run that broke the promise, with a note."""
     folder, reference = checks.parent / "run", f"{checks}:no_put_fails"
     folder.mkdir()
-    story = good(promises={NAME: reference})
-    story.add("controller", "info", "note", {"text": "<b>now</b>"}, at=2.4)
-    story.add(FIRST_PROCESS, "invoke", "own:put", "k", at=2.5)
-    story.add(FIRST_PROCESS, "fail", "own:put", "k", at=2.6, error="no leader")
-    story.write(folder / "history.jsonl")
-    save(planned().replace(promises=(reference,)), folder / "plan.toml")
+    builder = good(promises={NAME: reference})
+    builder.add("controller", "info", "note", {"text": "<b>now</b>"}, at=2.4)
+    builder.add(FIRST_PROCESS, "invoke", "own:put", "k", at=2.5)
+    builder.add(FIRST_PROCESS, "fail", "own:put", "k", at=2.6, error="no leader")
+    builder.write(folder / "history.jsonl")
+    save(planned().replace(guarantees=(reference,)), folder / "plan.toml")
     return folder
 
 
@@ -75,29 +75,29 @@ def planned(**options: Any) -> Plan:
 
 @pytest.mark.parametrize("module", ["custom_checks.py", "custom_checks"])
 def test_a_plan_names_code_so_that_it_is_found_from_anywhere(module: str, checks: Path) -> None:
-    plan = planned(promises=[f"{module}:no_put_fails", at_the_top], workload=f"{module}:Puts")
-    assert plan.promises == (f"{checks}:no_put_fails", f"{Path(__file__).resolve()}:at_the_top")
+    plan = planned(guarantees=[f"{module}:no_put_fails", at_the_top], workload=f"{module}:Puts")
+    assert plan.guarantees == (f"{checks}:no_put_fails", f"{Path(__file__).resolve()}:at_the_top")
     assert plan.workload.client == f"{checks}:Puts"
 
 
 def test_a_plan_file_names_code_beside_itself_and_options_replace_it(checks: Path, monkeypatch: Any) -> None:
     file = checks.with_name("mine.toml")
-    file.write_text('promises = ["custom_checks.py:no_put_fails"]\nworkload.client = "custom_checks.py:Puts"\n')
+    file.write_text('guarantees = ["custom_checks.py:no_put_fails"]\nworkload.client = "custom_checks.py:Puts"\n')
     monkeypatch.chdir("/")
-    assert planned(plan=file, hosts="lab:3").promises == (f"{checks}:no_put_fails",)
-    plan = planned(plan=file, hosts="lab:3", promises=["none"], workload="default")
-    assert (plan.promises, plan.workload.is_default) == (None, True)
+    assert planned(plan=file, hosts="lab:3").guarantees == (f"{checks}:no_put_fails",)
+    plan = planned(plan=file, hosts="lab:3", guarantees=["none"], workload="default")
+    assert (plan.guarantees, plan.workload.is_default) == (None, True)
     assert not planned(workload=None).workload.is_default
 
 
 def test_a_closure_is_found_only_while_it_lives() -> None:
-    promises = [lambda ops: ()]
-    (reference,) = custom.promise_references(promises)
-    assert custom.load(reference, "promise") is promises.pop()
+    guarantees = [lambda ops: ()]
+    (reference,) = custom.guarantee_references(guarantees)
+    assert custom.load(reference, "guarantee") is guarantees.pop()
     with pytest.raises(UsageError, match="top level of a module"):
-        custom.load(reference, "promise")
-    plan = Plan(promises=(reference,))
-    assert custom.for_search(plan, "durability").promises is None
+        custom.load(reference, "guarantee")
+    plan = Plan(guarantees=(reference,))
+    assert custom.for_search(plan, "durability").guarantees is None
     with pytest.raises(UsageError):
         custom.for_search(plan, "lambda")
 
@@ -105,11 +105,11 @@ def test_a_closure_is_found_only_while_it_lives() -> None:
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"promises": ["custom_checks.py:no_put_fail"]}, "did you mean"),
-        ({"promises": ["other.py:f"]}, "no such file"),
-        ({"promises": ["nobody"]}, "is installed"),
-        ({"promises": ["custom_checks.py:Puts"]}, "not a promise"),
-        ({"promises": [lambda ops: (), lambda ops: ()]}, "two promises are called lambda"),
+        ({"guarantees": ["custom_checks.py:no_put_fail"]}, "did you mean"),
+        ({"guarantees": ["other.py:f"]}, "no such file"),
+        ({"guarantees": ["nobody"]}, "is installed"),
+        ({"guarantees": ["custom_checks.py:Puts"]}, "not a promise"),
+        ({"guarantees": [lambda ops: (), lambda ops: ()]}, "two promises are called lambda"),
         ({"workload": "custom_checks.py:no_put_fails"}, "not a workload"),
         ({"workload": onethrone.Client}, "needs a method generate"),
     ],
@@ -123,38 +123,38 @@ def test_entry_points_are_listed_and_need_no_trust(checks: Path, monkeypatch: An
     (info := checks.with_name("mine-1.dist-info")).mkdir()
     (info / "METADATA").write_text("Name: mine\nVersion: 1\n")
     (info / "entry_points.txt").write_text(
-        "[onethrone.promises]\nputs-work = custom_checks:no_put_fails\nbad = no:no\n"
+        "[onethrone.guarantees]\nputs-work = custom_checks:no_put_fails\nbad = no:no\n"
     )
     monkeypatch.syspath_prepend(checks.parent)
-    rows = {row["name"]: row for row in json.loads(command(capsys, "list", "promises", "--json")[1])["promises"]}
+    rows = {row["name"]: row for row in json.loads(command(capsys, "list", "guarantees", "--json")[1])["guarantees"]}
     assert rows["puts-work"]["description"] == "Every put <succeeds>."
     assert rows["bad"]["description"].startswith("Cannot be loaded")
-    (file := checks.with_name("plan.toml")).write_text('promises = ["puts-work"]\n')
-    assert load(file, of_run=True).promises == ("puts-work",)
+    (file := checks.with_name("plan.toml")).write_text('guarantees = ["puts-work"]\n')
+    assert load(file, of_run=True).guarantees == ("puts-work",)
 
 
-def test_check_runs_the_promises_of_your_own_run_again(run: Path, capsys: Any) -> None:
+def test_check_runs_the_guarantees_of_your_own_run_again(run: Path, capsys: Any) -> None:
     code, out, _ = command(capsys, "check", run, "--json")
     assert (code, json.loads(out)["results"][NAME]["valid"]) == (1, False)
     (violation,) = onethrone.check(run).violations
-    assert (violation.promise, violation.time_s, [op.f for op in violation.ops]) == (NAME, 2.6, ["put"])
+    assert (violation.guarantee, violation.time_s, [op.f for op in violation.ops]) == (NAME, 2.6, ["put"])
 
 
-def test_a_foreign_run_brings_no_code_without_trust(run: Path, checks: Path, capsys: Any) -> None:
+def test_an_untrusted_run_brings_no_code_without_trust(run: Path, checks: Path, capsys: Any) -> None:
     copy = shutil.copytree(run, run.with_name("copy"))
     code, out, _ = command(capsys, "check", copy)
     assert (code, "add --trust" in out) == (2, True)
     assert command(capsys, "report", copy)[0] in (0, None)
     with pytest.raises(Untrusted, match="no_put_fails"):
         load(copy / "plan.toml", of_run=True)
-    assert planned(plan=copy / "plan.toml", promises=[]).promises is None
+    assert planned(plan=copy / "plan.toml", guarantees=[]).guarantees is None
     assert not checks.with_suffix(".py.loaded").exists()
     assert command(capsys, "check", copy, "--trust")[0] == 1
 
 
 def test_the_seal_of_a_plan_does_not_cover_other_code_in_the_history(run: Path, checks: Path) -> None:
     save(planned(), run / "plan.toml")
-    assert [reason.code for reason in onethrone.check(run).unknown] == ["promise-not-loaded"]
+    assert [reason.code for reason in onethrone.check(run).inconclusive] == ["guarantee-not-loaded"]
     assert not checks.with_suffix(".py.loaded").exists()
 
 
@@ -175,12 +175,12 @@ def test_reports_show_the_saved_result_and_the_notes(run: Path, checks: Path, ca
 
 def test_a_campaign_runs_own_code_on_hosts_only(checks: Path) -> None:
     file = checks.with_name("night.toml")
-    text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\npromises = ["custom_checks.py:no_put_fails"]\n'
+    text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\nguarantees = ["custom_checks.py:no_put_fails"]\n'
     file.write_text(text)
     plan = campaigns.load(file)
     run = campaigns.any_run(plan, plan.targets[0])
     assert run is not None
-    assert run.promises == (f"{checks}:no_put_fails",)
+    assert run.guarantees == (f"{checks}:no_put_fails",)
     file.write_text(text.replace("fails", "fail"))
     with pytest.raises(UsageError, match="did you mean"):
         campaigns.load(file)

@@ -86,23 +86,23 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = inf", "not inf"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nstart_s = nan", "not nan"),
         ("[hosts]\nmake = 'lab:3'\n[nemesis]\nheal_after_s = 1e12", "heal_after_s: above 0"),
-        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['kil']", "there is no 'kil' (did you mean kill?)"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nfaults = ['kil']", "there is no 'kil' (did you mean kill?)"),
         (
-            "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['clock']",
+            "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nfaults = ['clock']",
             "that would be skewed",
         ),
         (
-            "[hosts]\nmake = 'vms:3'\n[nemesis]\nkinds = ['host-clock']",
+            "[hosts]\nmake = 'vms:3'\n[nemesis]\nfaults = ['host-clock']",
             "host-clock: nobody allowed it: add --allow-host",
         ),
         (
-            "[hosts]\nmake = 'vms:3'\n[nemesis]\nkinds = ['power-cut', 'disk-full']",
+            "[hosts]\nmake = 'vms:3'\n[nemesis]\nfaults = ['power-cut', 'disk-full']",
             "cannot be in one run: for disk-full",
         ),
         ("[hosts]\nmake = 'lab:3'\n[workload]\nrate_per_s = 1e9", "rate_per_s"),
         ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 2888", "three different ports"),
         ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 70000", "client_port: above 0, at most 65535"),
-        ("[hosts]\nmake = 'lab:3'\n[bounds]\nconvergence_s = -1", "convergence_s: from 0"),
+        ("[hosts]\nmake = 'lab:3'\n[deadlines]\nconvergence_s = -1", "convergence_s: from 0"),
         ("seed = -1\n[hosts]\nmake = 'lab:3'", "seed: from 0"),
         ("system = 'chubby'\n[hosts]\nmake = 'lab:3'", "there is no 'chubby'"),
         (
@@ -128,15 +128,17 @@ def test_a_plan_that_cannot_be_run_is_refused_with_the_reason(tmp_path: Path, te
     assert reason in str(caught.value)
 
 
-def test_a_simulated_run_may_draw_kinds_that_spoil_each_other_on_hosts() -> None:
-    kinds = ("power-cut", "disk-full", "clock", "host-clock")
-    assert checks.problems(plans.Plan(hosts=plans.HostsPlan(simulated=5), nemesis=NemesisPlan(kinds=kinds))) == []
+def test_a_simulated_run_may_pick_fault_types_that_spoil_each_other_on_hosts() -> None:
+    fault_types = ("power-cut", "disk-full", "clock", "host-clock")
+    assert (
+        checks.problems(plans.Plan(hosts=plans.HostsPlan(simulated=5), nemesis=NemesisPlan(faults=fault_types))) == []
+    )
 
 
 def test_a_known_limit_that_could_never_match_is_refused(tmp_path: Path) -> None:
-    limits = "known_limits = [{kind = 'partiton', role = 'leader'}, {kind = 'clock', shape = 'deaf'}]"
+    limits = "known_limits = [{type = 'partiton', role = 'leader'}, {type = 'clock', shape = 'deaf'}]"
     assert list(map(str, checks.problems(load(write(tmp_path, f"{limits}\n[hosts]\nmake = 'lab:3'"))))) == [
-        "[known_limits 1] kind: there is no kind of fault 'partiton' (did you mean partition?)",
+        "[known_limits 1] type: there is no kind of fault 'partiton' (did you mean partition?)",
         "[known_limits 2] shape: clock has no shape; leave it out",
         '[known_limits 2] role: is missing: "leader" or "follower", whichever the fault hits',
     ]
@@ -251,7 +253,7 @@ start_s = "soon"
 limit_s = -3   # seconds
 collect_s = 1
 [nemesis]
-kinds = ["kil", "pause"]
+faults = ["kil", "pause"]
 [workload]
 workers = 99
 [system.onethrone]
@@ -273,7 +275,7 @@ def test_every_mistake_of_a_plan_is_named_at_once_with_its_line_and_nothing_that
         "7: [ensemble] bug: there is no 'half-quorun'",
         "9: [time] start_s: needs seconds, or a length of time as in 90s, 10m, 8h or 1d, not 'soon'",
         "10: [time] limit_s: above 0, at most 604800, not -3",
-        "13: [nemesis] kinds: there is no 'kil'",
+        "13: [nemesis] faults: there is no 'kil'",
         "15: [workload] workers: above 0, at most 16, not 99",
         "17: [system.onethrone] tick_ms: above 0, at most 60000, not 0",
         "18: [system.onethrone] tik: there is no such key",
@@ -351,8 +353,8 @@ def test_a_file_that_is_no_text_is_no_plan(tmp_path: Path) -> None:
         ("[ensemble]\ngroups = [['n1', 'n2'], ['n3', 'n4']]", "[ensemble] groups: claimant counts majorities only"),
         ("[ensemble]\nbug = 'half-quorum'", "[ensemble] bug: no bug can be planted in claimant"),
         (
-            "[nemesis]\nkinds = ['clock']",
-            "[nemesis] kinds: clock: its events are dated by the clock",
+            "[nemesis]\nfaults = ['clock']",
+            "[nemesis] faults: clock: its events are dated by the clock",
         ),
         (f"[system.'{TOY}']\nport = 0", f"[system.{TOY}] port: above 0, at most 65535, not 0"),
     ],

@@ -70,7 +70,7 @@ def test_a_long_setting_is_named(capsys: Capture, arguments: str, cause: str) ->
     ("text", "cause"),
     [
         (f"{THING}detect_s = 1800", "detect_s is 30 min"),
-        (f"{THING}claims.convergence = '30m'\nsettings.port = 7000", "[claims] convergence is 30 min"),
+        (f"{THING}guarantees.convergence = '30m'\nsettings.port = 7000", "[guarantees] convergence is 30 min"),
         ("start = 'sleep 9'\nstore = 'etcd'\nlease.duration_s = 900", "[lease] duration_s is 15 min"),
     ],
 )

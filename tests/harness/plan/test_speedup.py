@@ -11,7 +11,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import checks, speedup
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.file import save
-from onethrone.harness.plan.options import BoundsPlan, Options
+from onethrone.harness.plan.options import DeadlinesPlan, Options
 from onethrone.harness.plan.schema import ensemble_of, settings_of, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling import run_schedule
@@ -45,7 +45,7 @@ def test_the_servers_get_divided_timeouts_and_the_plan_keeps_the_users() -> None
     assert plan.time.limit_s == 40
 
 
-def test_a_bound_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
+def test_a_deadline_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
     plan = planned(speedup=10)
     fast = run_op(plan)
     own = {"convergence_s": 11, "stepping_down_s": 3, "boot_s": 30}
@@ -53,18 +53,18 @@ def test_a_bound_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
     assert (fast["speedup"], fast["fast_bounds"]) == (10, {"convergence_s": 4.7, "stepping_down_s": 1.2})
     assert fast["why"] == run_op(planned())["why"]
     assert fast["client_timeout_s"] == 1
-    assert run_op(plan.replace(bounds=BoundsPlan(convergence_s=3)))["bounds"]["convergence_s"] == 3
+    assert run_op(plan.replace(deadlines=DeadlinesPlan(convergence_s=3)))["bounds"]["convergence_s"] == 3
 
 
 @pytest.mark.parametrize(
     "system", [*registry.names(), "zookeeper,n3=onethrone", *map(str, LEASES.glob("*corrected.toml"))]
 )
-def test_every_system_runs_at_its_fastest_and_within_its_own_bounds(system: str) -> None:
+def test_every_system_runs_at_its_fastest_and_within_its_own_deadlines(system: str) -> None:
     own = planned(system=system)
     fast = checks.check(own.with_key(speedup.KEY, speedup.fastest(own)), "")
     assert (fast.time.speedup > 1) == (system not in ("nomad", "patroni", "rabbitmq"))
     fast_op, own_op = run_op(fast), run_op(own)
-    assert all(fast_op["bounds"][name] <= bound_s for name, bound_s in own_op["bounds"].items())
+    assert all(fast_op["bounds"][name] <= deadline_s for name, deadline_s in own_op["bounds"].items())
     assert fast_op["bounds"]["convergence_s"] == own_op["bounds"]["convergence_s"]
     assert fast_op.get("lease", {}).get("takeover_s") == own_op.get("lease", {}).get("takeover_s")
 
@@ -116,7 +116,7 @@ def test_a_runs_faults_stretch_as_its_failure_detection_does(
     fast = planned(system=system, speedup=10)
     save(fast, tmp_path / "plan.toml")
     delay = Fault("f1", "delay", 1.0, 0.5, "leader", "isolate", {"delay_ms": 20, "jitter_ms": 0})
-    Schedule.storm_only([delay], servers=3, end_s=2.0).save(tmp_path / "schedule.json")
+    Schedule.fault_phase_only([delay], servers=3, end_s=2.0).save(tmp_path / "schedule.json")
     with ExitStack() as resources:
         plan, _ = plan_of(again | {"schedule": tmp_path}, resources, dry_run=True)
         schedule, _ = run_schedule.load_schedule(plan)

@@ -120,7 +120,7 @@ HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @pytest.mark.parametrize("case", HOSTILE)
-def test_what_a_foreign_run_brings_is_listed_and_never_executed(onethrone: Command, case: str) -> None:
+def test_what_an_untrusted_run_brings_is_listed_and_never_executed(onethrone: Command, case: str) -> None:
     plan, shown = HOSTILE[case]
     folder = run_with(**plan)
     for argv in (
@@ -156,7 +156,7 @@ def test_a_setting_cannot_hide_a_compose_file_from_a_dry_run(
     assert (code, "--trust" in output) == (0, True), output
 
 
-def test_a_pack_is_foreign_and_can_be_read_without_trust(onethrone: Command) -> None:
+def test_a_pack_is_untrusted_and_can_be_read_without_trust(onethrone: Command) -> None:
     folder = run_with(system="NAME.extra:X")
     pack = packed.pack(folder, Path(f"{folder}.zip"))
     shutil.rmtree(folder)
@@ -194,7 +194,7 @@ def test_with_trust_the_plug_in_is_imported_but_consent_stays_behind(onethrone: 
         {"system": "zookeeper/tick_ms=200,n3=onethrone", "ensemble": {"bug": "half-quorum"}},
     ],
 )
-def test_a_foreign_run_of_an_installed_system_on_throwaway_hosts_needs_no_trust(plan: dict[str, Any]) -> None:
+def test_an_untrusted_run_of_an_installed_system_on_throwaway_hosts_needs_no_trust(plan: dict[str, Any]) -> None:
     path = run_with(**plan) / "plan.toml"
     path.write_text(load(path).to_toml())  # with every key, as a run leaves it
     assert load(path).hosts.make
@@ -291,7 +291,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
-        *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "promises", "workload.client"),
+        *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "guarantees", "workload.client"),
         *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),
     }
 
@@ -299,7 +299,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
 # ---- folders that are resumed ----------------------------------------------------------------------------------------
 
 
-def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
+def test_an_untrusted_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
     system = f"{run_with()}.extra:X"
     folder = fake_campaign(Path("night"), None)
     plan = {"targets": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
@@ -314,7 +314,7 @@ def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: 
     assert not ran()
 
 
-def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -> None:
+def test_an_untrusted_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -> None:
     folder = fake_campaign(Path("night"), None)
     Path("precious").mkdir()
     (folder / ".report").symlink_to("../precious")
@@ -331,10 +331,10 @@ def test_no_command_resumes_a_folder_with_a_link_out_of_it(onethrone: Command) -
     for name in ("sent", "mine"):
         Path(name).mkdir()
     Path("sent/plan.toml").write_text('system = "etcd"\n[hosts]\nmake = "lab:3"\n')
-    Path("sent/schedule.json").write_text('{"faults": [{"kind": "kill", "targets": "follower", "for": 1}]}')
+    Path("sent/schedule.json").write_text('{"faults": [{"type": "kill", "targets": "follower", "for": 1}]}')
     Path("sent/search.json").touch()
     Path("sent/runs").symlink_to("../mine")
-    code, output = onethrone("shrink", "sent", "--out", "sent", "--promise", "convergence")
+    code, output = onethrone("shrink", "sent", "--out", "sent", "--guarantee", "convergence")
     assert (code, "link = runs -> " in output, os.listdir("mine")) == (254, True, []), output
     with pytest.raises(trust.Untrusted):
         Series(Path("sent"), "search", Progress(quiet=True))
@@ -342,7 +342,7 @@ def test_no_command_resumes_a_folder_with_a_link_out_of_it(onethrone: Command) -
         assert not series.records
 
 
-def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
+def test_an_untrusted_campaign_needs_your_consent(onethrone: Command) -> None:
     hosts = campaigns.HostsSection(ensembles=("n1,n2,n3",), allowed=NAMES)
     folder = fake_campaign(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
@@ -358,12 +358,12 @@ def test_a_resumed_copy_makes_no_links_around_itself() -> None:
     assert folders.reopen(created.path) == created
 
 
-def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
+def test_an_untrusted_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
     folder = run_with(system="etcd")
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
     releases = [Release("1"), Release("2")]
     actual = Bisection(
-        onethrone="0", started="", source="", system="etcd", promise="votes", hosts="lab:3",
+        onethrone="0", started="", source="", system="etcd", guarantee="votes", hosts="lab:3",
         runs_per_release=1, releases=releases,
         failed="", installer=installer,
     )  # fmt: skip
@@ -375,7 +375,7 @@ def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Comma
     assert ran()
 
 
-def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command) -> None:
+def test_an_untrusted_measurement_lists_what_all_its_plans_bring(onethrone: Command) -> None:
     folder = run_with(system="NAME.extra:X")
     (folder / "plans").mkdir()
     (folder / "plan.toml").rename(folder / "plans" / "1.toml")
@@ -383,7 +383,7 @@ def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command
     actual = Failover(
         onethrone="0", started="", hosts="lab:3", cores=1, load=0.0, systems=["a", "b"], faults=["kill"],
         rounds_per_fault=1,
-        rows=[], broken=[],
+        rows=[], violated=[],
     )  # fmt: skip
     (folder / "failover.json").write_bytes(msgspec.json.encode(actual))
     code, output = onethrone("failover", "--resume", folder)

@@ -18,7 +18,7 @@ from onethrone.harness.runs.options import plan_of
 from onethrone.nemesis import schedule as schedules
 from tests.support.paths import ROOT, SCHEDULES
 
-KILL = {"kind": "kill", "targets": "leader"}
+KILL = {"type": "kill", "targets": "leader"}
 
 
 def test_the_example_is_true() -> None:
@@ -46,7 +46,7 @@ def test_a_fault_with_a_time_does_not_wait_and_keeps_the_id_of_its_position() ->
     assert (schedule.warm_up_s, schedule.majority_at_s, schedule.until) == (0, 15, "converged")
 
 
-def test_the_storm_leaves_time_for_a_fault_that_waits_for_an_event() -> None:
+def test_the_fault_phase_leaves_time_for_a_fault_that_waits_for_an_event() -> None:
     waiting = KILL | {"for_s": 1, "when": {"event": "elected", "within_s": 20}}
     assert complete([waiting], 3, 0).majority_at_s == 23
 
@@ -72,8 +72,8 @@ def test_a_whole_schedule_stays_as_it_is() -> None:
         ([KILL, KILL | {"after": "f1"}], "f1 is permanent"),
         ([KILL | {"after": "f2"}, KILL], "no fault 'f2' above"),
         ([KILL | {"for": 1}, KILL | {"after": "f1", "with": "f1"}], "cannot be combined"),
-        ([KILL | {"kind": "restart"}], "did you mean stop"),
-        ([{"targets": "leader"}], "kind: it is missing"),
+        ([KILL | {"type": "restart"}], "did you mean stop"),
+        ([{"targets": "leader"}], "type: it is missing"),
         ([KILL | {"when": {"server": "leader"}}], "when.event: it is empty"),
         ([KILL | {"targets": {"n1"}}], "only dicts, lists"),
         ({"faults": ["kill"]}, r"\[faults 1\] needs a table"),
@@ -102,7 +102,7 @@ def test_times_count_from_the_fault_that_is_named() -> None:
 
 
 def test_parameters_may_stand_beside_the_other_keys_and_take_units(tmp_path: Path) -> None:
-    file = written(tmp_path, '[[fault]]\nkind = "delay"\ntargets = "leader"\ndelay_ms = "2s"\nwhen = "elected"\n')
+    file = written(tmp_path, '[[fault]]\ntype = "delay"\ntargets = "leader"\ndelay_ms = "2s"\nwhen = "elected"\n')
     (fault,) = load(file).faults
     assert (fault.shape, fault.params, fault.when and fault.when.event) == ("isolate", {"delay_ms": 2000}, "elected")
 
@@ -117,11 +117,11 @@ def test_all_mistakes_are_reported_at_once_with_their_lines(tmp_path: Path) -> N
         tmp_path,
         """sead = 3
         [[fault]]
-        kind = "kil"
+        type = "kil"
         targets = "leeder"
         for = "5 sec"
         [[fault]]
-        kind = "loss"
+        type = "loss"
         targets = "@f9, @f1, n7"
         percent = 500
         """,
@@ -131,7 +131,7 @@ def test_all_mistakes_are_reported_at_once_with_their_lines(tmp_path: Path) -> N
     lines = str(raised.value).replace(str(file), "").splitlines()
     starts = [
         ":1: sead: there is no such key (did you mean seed?)",
-        ":3: [fault 1] kind: there is no kind 'kil' (did you mean kill?)",
+        ":3: [fault 1] type: there is no kind 'kil' (did you mean kill?)",
         ":4: [fault 1] targets: there is no target 'leeder' (did you mean leader?)",
         ":5: [fault 1] for: needs seconds",
         ":8: [fault 2] targets: @f9: no fault f9",
@@ -147,7 +147,7 @@ def test_the_schedules_in_the_docs_are_valid(tmp_path: Path) -> None:
 
 
 PHASES = {"majority_at_s": 34, "everyone_at_s": 36, "duration_s": 70}
-SHORT_PAUSE = {"kind": "pause", "targets": "leader", "for": "10ms"}
+SHORT_PAUSE = {"type": "pause", "targets": "leader", "for": "10ms"}
 
 
 @pytest.mark.parametrize(
@@ -166,10 +166,10 @@ SHORT_PAUSE = {"kind": "pause", "targets": "leader", "for": "10ms"}
         ([KILL, KILL | {"targets": "follower"}], r"\(f1, f2\) leave no majority"),
         ([KILL, KILL | {"targets": "@f1"}], ""),
         ([KILL | {"targets": "all", "for": 1}], ""),
-        ([KILL | {"kind": "partition"}], ""),
-        ([KILL | {"kind": "partition", "port": 2888}], "f1 is permanent and lets some packets through"),
-        ([KILL | {"kind": "partition", "shape": "deaf"}], "f1 is permanent and lets some packets through"),
-        ([KILL | {"kind": "partition", "shape": "deaf", "for": 60}], ""),
+        ([KILL | {"type": "partition"}], ""),
+        ([KILL | {"type": "partition", "port": 2888}], "f1 is permanent and lets some packets through"),
+        ([KILL | {"type": "partition", "shape": "deaf"}], "f1 is permanent and lets some packets through"),
+        ([KILL | {"type": "partition", "shape": "deaf", "for": 60}], ""),
     ],
 )
 def test_what_cannot_prove_anything_is_said_before_the_run(schedule: Any, warning: str) -> None:

@@ -134,7 +134,7 @@ def test_the_command_ends_with_0_and_prints_the_counts(recorded: Path) -> None:
     assert [server["host"] for server in as_json["servers"]] == ["n1", "n2", "n3"]
 
 
-def test_a_run_without_a_history_is_repeated_and_not_judged(run: Path) -> None:
+def test_a_run_without_a_history_is_repeated_and_not_checked(run: Path) -> None:
     (run / "history.jsonl").unlink()
     result = replay_run(run)
     assert result.same
@@ -311,7 +311,7 @@ def test_a_transition_too_many_and_one_too_few_in_the_records_are_differences(ru
 # ---- wrong input ---------------------------------------------------------------------------------------------------
 
 
-def test_a_host_without_a_journal_makes_the_result_unknown(run: Path) -> None:
+def test_a_host_without_a_journal_makes_the_result_inconclusive(run: Path) -> None:
     (run / "n2" / "journal.jsonl").unlink()
     result = command(run)
     assert result.return_value == 2

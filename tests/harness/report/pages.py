@@ -8,16 +8,20 @@ from playwright.sync_api import Page
 
 from onethrone.checker.results import Result, Violation
 from onethrone.checker.verdict import Verdict
-from tests.support.stories import Story
+from tests.support.report_histories import ReportHistoryBuilder
 from tests.support.verdicts import verdict_with
 
-VALID = verdict_with(summary="Valid: each of 5 epochs had one leader.")
-VALID.results = [Result("unique-leader", True, stats={"epochs": 5})]
+PASSED = verdict_with(summary="Valid: each of 5 epochs had one leader.")
+PASSED.results = [Result("unique-leader", True, stats={"epochs": 5})]
 
 
-def invalid(story: Story, message: str = "epoch 1 has two established leaders, n5 and n4") -> Verdict:
+def failed_verdict(
+    builder: ReportHistoryBuilder, message: str = "epoch 1 has two established leaders, n5 and n4"
+) -> Verdict:
     """The verdict that a story with two leaders of epoch 1 deserves."""
-    proofs = [op for op in story.ops if op["f"] == "state" and op["value"]["established"] and op["value"]["epoch"] == 1]
+    proofs = [
+        op for op in builder.ops if op["f"] == "state" and op["value"]["established"] and op["value"]["epoch"] == 1
+    ]
     by_n5, by_n4 = (next(op for op in proofs if op["process"] == host) for host in ("n5", "n4"))
     faults = [{"fault": "f1", "f": "partition", "hosts": ["n1"], "surely": True}]
     ops = [by_n5["index"], by_n4["index"]]

@@ -31,19 +31,19 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.harness.report.pages import expand
 from tests.support.paths import TESTS
-from tests.support.stories import MS, S, Story, a_minute, an_hour
+from tests.support.report_histories import MS, ReportHistoryBuilder, S, a_minute, an_hour
 from tests.support.verdicts import verdict_with
 
 HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))  # not the malformed ones
-VALID = verdict_with()
+PASSED = verdict_with()
 
 
 def lane(view: dict[str, Any], host: int, field: str) -> list[int]:
     return expand(view["data"]["lanes"][host][field])
 
 
-def view_of(story: Story, tmp_path: Path, verdict: Verdict = VALID) -> dict[str, Any]:
-    return build(story.write(tmp_path / "history.jsonl"), verdict)
+def view_of(builder: ReportHistoryBuilder, tmp_path: Path, verdict: Verdict = PASSED) -> dict[str, Any]:
+    return build(builder.write(tmp_path / "history.jsonl"), verdict)
 
 
 @given(st.lists(st.one_of(st.just(0), st.integers(-5, 5), st.integers(-(2**63), 2**63))))
@@ -58,7 +58,7 @@ def test_columns_of_what_seldom_changes_are_short() -> None:
 @pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
 def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a_leadership(path: Path) -> None:
     ops = [op for op in read(path) if op.f == "state"]
-    view = build(path, VALID)
+    view = build(path, PASSED)
     drawn = {
         (view["data"]["hosts"][h]["name"], index)
         for h in range(len(view["hosts"]))
@@ -89,13 +89,13 @@ def test_two_leaders_of_one_epoch_are_marked_and_two_of_different_epochs_are_not
 
 
 def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_reports_again(tmp_path: Path) -> None:
-    story = Story(servers=3)
-    story.start(0, "n1", "n2", "n3")
-    story.elect(100 * MS, "n3", ["n1", "n2"])
-    story.fault("host-kill", 5 * S, 8 * S, ["n3"], [{"down": ["n3"]}])
-    story.start(9 * S, "n3")
-    story.end(10 * S)
-    view = view_of(story, tmp_path)
+    builder = ReportHistoryBuilder(servers=3)
+    builder.start(0, "n1", "n2", "n3")
+    builder.elect(100 * MS, "n3", ["n1", "n2"])
+    builder.fault("host-kill", 5 * S, 8 * S, ["n3"], [{"down": ["n3"]}])
+    builder.start(9 * S, "n3")
+    builder.end(10 * S)
+    view = view_of(builder, tmp_path)
     states = list(zip(lane(view, 2, "t"), lane(view, 2, "s"), strict=True))
     assert (5_021_000, 0) in states  # verified 21 ms after it was asked for
     assert view["changes"].rows[-1].change.since == 5 * S + 21 * MS
@@ -110,53 +110,57 @@ def test_a_server_that_reported_its_end_is_not_taken_down_a_second_time(tmp_path
 
 def test_a_fault_that_did_not_happen_is_listed_and_not_drawn(tmp_path: Path) -> None:
     view = view_of(a_minute(), tmp_path)
-    refused = next(f for f in view["faults"]["rows"] if f["kind"] == "delay")
+    refused = next(f for f in view["faults"]["rows"] if f["type"] == "delay")
     assert refused["outcome"] == "failed"
     assert "Operation not permitted" in refused["error"]
-    assert "delay" not in {f["kind"] for f in view["data"]["faults"]}
+    assert "delay" not in {f["type"] for f in view["data"]["faults"]}
     assert (view["faults"]["verified"], view["faults"]["failed"], view["faults"]["all"]) == (7, 1, 8)
 
 
 def test_a_fault_that_is_never_undone_lasts_to_the_end_and_one_never_answered_is_unknown(tmp_path: Path) -> None:
-    story = Story(servers=3)
+    builder = ReportHistoryBuilder(servers=3)
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"paused": ["n1"]}]}
-    story.op(1 * S, "nemesis", "invoke", "pause", value)
-    story.end(9 * S)
-    view = view_of(story, tmp_path)
+    builder.op(1 * S, "nemesis", "invoke", "pause", value)
+    builder.end(9 * S)
+    view = view_of(builder, tmp_path)
     assert view["faults"]["rows"][0]["outcome"] == "unknown"
     assert view["data"]["faults"][0]["t"][3] == view["data"]["end"]
 
 
-def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_cut_that_hit_none_has_a_note(tmp_path: Path) -> None:
-    story = Story(servers=3)
+def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_partition_that_hit_none_has_a_note(
+    tmp_path: Path,
+) -> None:
+    builder = ReportHistoryBuilder(servers=3)
     for number, (packets, more) in enumerate([(7, 5), (0, 0)]):
         value = {"fault": f"f{number}", "effects": [{"drops": {"n1": ["n2"], "n2": ["n1"]}}]}
         evidence = {"n1": {"rules": 0, "packets": packets}, "n2": {"rules": 0, "packets": more}}
-        story.op((2 * number + 1) * S, "nemesis", "ok", "partition", value | {"step": "start", "evidence": {"n1": {}}})
-        story.op((2 * number + 2) * S, "nemesis", "ok", "partition", value | {"step": "stop", "evidence": evidence})
-    story.end(9 * S)
+        builder.op(
+            (2 * number + 1) * S, "nemesis", "ok", "partition", value | {"step": "start", "evidence": {"n1": {}}}
+        )
+        builder.op((2 * number + 2) * S, "nemesis", "ok", "partition", value | {"step": "stop", "evidence": evidence})
+    builder.end(9 * S)
     path = tmp_path / "history.jsonl"
-    assert [row["packets"] for row in view_of(story, tmp_path)["faults"]["rows"]] == [12, 0]
-    page = write_report(path, VALID, tmp_path / "report.html", "onethrone run")
+    assert [row["packets"] for row in view_of(builder, tmp_path)["faults"]["rows"]] == [12, 0]
+    page = write_report(path, PASSED, tmp_path / "report.html", "onethrone run")
     assert page.read_text().count("This cut dropped no packet.") == 1
 
 
 def test_the_order_of_a_hosts_own_clock_beats_the_jitter_of_its_mapping(tmp_path: Path) -> None:
-    story = Story(servers=3)
-    story.start(0, "n1", "n2", "n3")
-    early = story.state(2 * S, "n1", "first")
-    late = story.state(2 * S, "n1", "second")
-    story.ops[early].update(host_time=9_000 * S, time=2 * S + 300)
-    story.ops[late].update(host_time=9_001 * S, time=2 * S)
-    story.end(3 * S)
+    builder = ReportHistoryBuilder(servers=3)
+    builder.start(0, "n1", "n2", "n3")
+    early = builder.state(2 * S, "n1", "first")
+    late = builder.state(2 * S, "n1", "second")
+    builder.ops[early].update(host_time=9_000 * S, time=2 * S + 300)
+    builder.ops[late].update(host_time=9_001 * S, time=2 * S)
+    builder.end(3 * S)
     with (tmp_path / "history.jsonl").open("w") as out:
-        for op in story.ops:
+        for op in builder.ops:
             out.write(json.dumps(op) + "\n")
-    view = build(tmp_path / "history.jsonl", VALID)
+    view = build(tmp_path / "history.jsonl", PASSED)
     assert lane(view, 0, "i")[-2:] == [early, late]
 
 
-def test_the_convergence_bound_is_stated_as_the_checker_computes_it() -> None:
+def test_the_convergence_deadline_is_stated_as_the_checker_computes_it() -> None:
     for tick, init, sync, most in [(500, 10, 4, 2000), (100, 5, 2, 500), (2000, 10, 5, 60_000)]:
         run = RunOp(
             name="x",
@@ -209,8 +213,8 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(
         t // 1000 for t in (violation.since, violation.time, violation.until)
     )
-    assert [line.time for line in row.story.lines[-3:]] == [violation.since, violation.time, violation.until]
-    assert row.story.faults[0] == "f2", "the pause of the leader, and not the stop of a follower"
+    assert [line.time for line in row.explanation.lines[-3:]] == [violation.since, violation.time, violation.until]
+    assert row.explanation.faults[0] == "f2", "the pause of the leader, and not the stop of a follower"
     since, until = silent_leader["longest_without_leader"]
     assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 
@@ -246,19 +250,19 @@ def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_s
     assert ([row["kind"] for row in lost["rows"]], lost["more"]) == (["vote"], 2)
 
 
-def test_broken_safety_is_shown_before_broken_liveness_whichever_came_first(tmp_path: Path) -> None:
+def test_violated_safety_is_shown_before_violated_liveness_whichever_came_first(tmp_path: Path) -> None:
     earlier, later = (
         Violation("convergence", "m", [0], [], [], 5 * S),
         Violation("unique-leader", "m", [0], [], [], 20 * S),
     )
     view = view_of(a_minute(), tmp_path, verdict_with(earlier, later))
-    assert [card.promise for card in view["violated"]] == ["unique-leader", "convergence"]
-    assert [(v["n"], v["promise"]) for v in view["data"]["violations"]] == [(1, "unique-leader"), (2, "convergence")]
+    assert [card.guarantee for card in view["violated"]] == ["unique-leader", "convergence"]
+    assert [(v["n"], v["guarantee"]) for v in view["data"]["violations"]] == [(1, "unique-leader"), (2, "convergence")]
 
 
 @pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
 def test_connectivity_and_the_majority_are_at_every_instant_what_the_checkers_know(path: Path) -> None:
-    view = build(path, VALID)
+    view = build(path, PASSED)
     columns, hosts = view["data"]["connectivity"], [h["name"] for h in view["data"]["hosts"]]
     changes = list(zip(expand(columns["t"]), expand(columns["a"]), expand(columns["l"]), strict=True))
     table = load(read(path))
@@ -298,40 +302,40 @@ def test_a_page_limits_messages_and_takes_first_those_around_a_violation_then_th
 def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    story = a_minute()
-    lines = view_of(story, tmp_path)["data"]["ops"]
+    builder = a_minute()
+    lines = view_of(builder, tmp_path)["data"]["ops"]
     assert lines["all"]
-    assert [json.loads(line)["index"] for line in lines["x"]] == expand(lines["i"]) == list(range(len(story.ops)))
-    assert json.loads(lines["x"][40]) == {k: v for k, v in story.ops[40].items() if v is not None}
+    assert [json.loads(line)["index"] for line in lines["x"]] == expand(lines["i"]) == list(range(len(builder.ops)))
+    assert json.loads(lines["x"][40]) == {k: v for k, v in builder.ops[40].items() if v is not None}
     monkeypatch.setattr(history_lines, "REQUEST_BYTES_MAX", 1_000)
-    without_requests = expand(view_of(story, tmp_path)["data"]["ops"]["i"])
-    assert without_requests == [op["index"] for op in story.ops if not isinstance(op["process"], int)]
+    without_requests = expand(view_of(builder, tmp_path)["data"]["ops"]["i"])
+    assert without_requests == [op["index"] for op in builder.ops if not isinstance(op["process"], int)]
     monkeypatch.setattr(history_lines, "REST_BYTES_MAX", 10_000)
-    few = view_of(story, tmp_path, verdict_with(Violation("epochs", "m", [500], [], [], 0)))
+    few = view_of(builder, tmp_path, verdict_with(Violation("epochs", "m", [500], [], [], 0)))
     included = set(expand(few["data"]["ops"]["i"]))
     assert not few["data"]["ops"]["all"]
     assert set(range(488, 513)) <= included
-    assert {op["index"] for op in story.ops if op["process"] == "nemesis"} <= included
-    assert len(included) < len(story.ops) / 2
+    assert {op["index"] for op in builder.ops if op["process"] == "nemesis"} <= included
+    assert len(included) < len(builder.ops) / 2
 
 
-def test_a_promise_that_is_not_judged_is_no_broken_one(tmp_path: Path) -> None:
+def test_a_guarantee_that_is_not_checked_is_not_violated(tmp_path: Path) -> None:
     """Real ZooKeeper's log shows no epoch acks: that breaks nothing."""
-    story = a_minute()
+    builder = a_minute()
     verdict = verdict_with(Violation("evidence", "n1 shows none", [3], ["n1"], [], 5 * S))
-    verdict.valid, verdict.results[0].judged = True, False
-    view = view_of(story, tmp_path, verdict)
+    verdict.valid, verdict.results[0].checked = True, False
+    view = view_of(builder, tmp_path, verdict)
     assert (view["violated"], view["violation_count"]) == ([], 0)
-    assert view["promises"][0]["violations"] == 1
-    verdict.results[0].judged = True
-    assert view_of(story, tmp_path, verdict)["violation_count"] == 1
+    assert view["guarantees"][0]["violations"] == 1
+    verdict.results[0].checked = True
+    assert view_of(builder, tmp_path, verdict)["violation_count"] == 1
 
 
 def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Path) -> None:
-    story = a_minute()
-    assert not view_of(story, tmp_path)["hosts"][0]["system"]
-    for host, server in story.ops[0]["value"]["ensemble"].items():
+    builder = a_minute()
+    assert not view_of(builder, tmp_path)["hosts"][0]["system"]
+    for host, server in builder.ops[0]["value"]["ensemble"].items():
         server["system"] = "ZooKeeper 3.8.0" if host == "n1" else "Onethrone"
-    view = view_of(story, tmp_path)
+    view = view_of(builder, tmp_path)
     assert [host["system"] for host in view["data"]["hosts"]][:2] == ["ZooKeeper 3.8.0", "Onethrone"]
     assert "ZooKeeper 3.8.0" in render(view, "onethrone check x")

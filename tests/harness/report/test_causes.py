@@ -12,43 +12,43 @@ from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.report.causes.record import RunRecord
-from onethrone.harness.report.faults import cut_off
-from onethrone.harness.report.story import REASONING, Story, story_of, tell
+from onethrone.harness.report.explanation import REASONING, Explanation, explanation_of, tell
+from onethrone.harness.report.faults import describe_isolation
 from onethrone.harness.shrink.case_file import load
-from tests.checker import story as histories
-from tests.checker.primary_story import PrimaryStory
-from tests.checker.story import cut
+from tests.checker import history_builder as histories
+from tests.checker.history_builder import partition
+from tests.checker.primary_builder import PrimaryHistoryBuilder
 from tests.support.paths import RECORDED, TESTS
 
 S = 10**9
 
 
-def told(path: Path, promise: str | None = None) -> Story:
-    story = story_of(read(path), check(path), promise)
-    assert story is not None
-    return story
+def told(path: Path, guarantee: str | None = None) -> Explanation:
+    explanation = explanation_of(read(path), check(path), guarantee)
+    assert explanation is not None
+    return explanation
 
 
-def story_in(history: histories.Story, folder: Path, promise: str) -> Story:
-    return told(history.write(folder / "history.jsonl"), promise)
+def explanation_in(history: histories.HistoryBuilder, folder: Path, guarantee: str) -> Explanation:
+    return told(history.write(folder / "history.jsonl"), guarantee)
 
 
-def assert_well_formed(story: Story) -> None:
-    times = [line.time for line in story.lines]
+def assert_well_formed(explanation: Explanation) -> None:
+    times = [line.time for line in explanation.lines]
     assert 0 < len(times) <= 7
     assert times == sorted(times)
-    assert {line.fault for line in story.lines} - {None} <= set(story.faults)
-    assert story.faults or "No fault hit" in story.why
-    assert not any(word in str(story) for word in ("None", "inferred", "probably", "promise", "[f", "op "))
+    assert {line.fault for line in explanation.lines} - {None} <= set(explanation.faults)
+    assert explanation.faults or "No fault hit" in explanation.why
+    assert not any(word in str(explanation) for word in ("None", "inferred", "probably", "promise", "[f", "op "))
 
 
-def led(**run: object) -> histories.Story:
-    history = histories.Story(3, **run)
+def led(**run: object) -> histories.HistoryBuilder:
+    history = histories.HistoryBuilder(3, **run)
     history.elect("n3", epoch=1, at=0.5)
     return history
 
 
-def restart(history: histories.Story, fault: str, host: str, at: float, epoch: int | None = None) -> None:
+def restart(history: histories.HistoryBuilder, fault: str, host: str, at: float, epoch: int | None = None) -> None:
     """Kills a server, and starts it half a second later, in this epoch if it does not keep its own."""
     history.fault(fault, "kill", [{"down": [host]}], begin=at, end=at + 0.5, hosts=[host])
     history.stopped(host, at=at + 0.01)
@@ -65,52 +65,54 @@ def test_every_reasoning_is_for_a_type_of_violation() -> None:
 
 
 def test_diverged_servers_are_told_from_lost_writes() -> None:
-    story = told(RECORDED / "forgets-term.jsonl.gz")
-    assert story.why.startswith("The servers diverged: n1 lacks writes that n2 and n3 still have.")
-    assert story.why.endswith("n1, n2 and n3 had restarted without their term.")
-    assert {"f16", "f16_2"} <= set(story.faults)
-    assert story.focus is not None
-    assert story.focus[0] < 38.771 * S < story.focus[1] < story.lines[-1].time, "the loss, and not the final read"
+    explanation = told(RECORDED / "forgets-term.jsonl.gz")
+    assert explanation.why.startswith("The servers diverged: n1 lacks writes that n2 and n3 still have.")
+    assert explanation.why.endswith("n1, n2 and n3 had restarted without their term.")
+    assert {"f16", "f16_2"} <= set(explanation.faults)
+    assert explanation.focus is not None
+    assert explanation.focus[0] < 38.771 * S < explanation.focus[1] < explanation.lines[-1].time, (
+        "the loss, and not the final read"
+    )
 
-    story = told(RECORDED / "stale-zxid.jsonl.gz")
-    assert story.why == "n3 took over, and writes from n2's time as leader are lost."
-    assert sorted(story.faults) == ["f1", "f2", "f3"]
+    explanation = told(RECORDED / "stale-zxid.jsonl.gz")
+    assert explanation.why == "n3 took over, and writes from n2's time as leader are lost."
+    assert sorted(explanation.faults) == ["f1", "f2", "f3"]
 
 
-def test_the_damage_counts_what_any_server_lost_and_the_story_adds_up_to_it() -> None:
+def test_the_impact_counts_what_any_server_lost_and_the_explanation_adds_up_to_it() -> None:
     path = RECORDED / "forgets-term.jsonl.gz"
-    damage = "and lack 53 of 186 acknowledged writes, and 15 more that clients had read."
-    assert check(path).damage[0].text == f"The servers diverged, {damage}"
+    impact = "and lack 53 of 186 acknowledged writes, and 15 more that clients had read."
+    assert check(path).impact[0].text == f"The servers diverged, {impact}"
     assert told(path).lines[-1].text == "The final read on n1 lacks 35 of the 68 writes that some server lacks."
 
 
 def test_two_leaders_come_with_the_restarts_before_them_and_the_other_faults_are_counted() -> None:
-    story = told(RECORDED / "forgets-term.jsonl.gz", "unique-leader")
-    assert "had restarted without their term. Not shown: " in story.why
-    assert {"f7", "f8"} <= set(story.faults)
-    assert (story.lines[0].op, story.lines[-1].op) == (9, 280), "the ops of the proof"
+    explanation = told(RECORDED / "forgets-term.jsonl.gz", "unique-leader")
+    assert "had restarted without their term. Not shown: " in explanation.why
+    assert {"f7", "f8"} <= set(explanation.faults)
+    assert (explanation.lines[0].op, explanation.lines[-1].op) == (9, 280), "the ops of the proof"
 
 
 def test_an_outage_after_all_faults_names_those_that_led_to_it_and_quotes_the_error() -> None:
-    story = told(RECORDED / "nomad-handover.jsonl.gz")
-    assert story.why.endswith('Earlier, clients kept getting "leadership transfer in progress".')
-    assert "n1 is asked to step down (4 times, the last at 10.935 s)." in [line.text for line in story.lines]
-    assert not {"f8", "f9"} & set(story.faults), "they came after the bound"
+    explanation = told(RECORDED / "nomad-handover.jsonl.gz")
+    assert explanation.why.endswith('Earlier, clients kept getting "leadership transfer in progress".')
+    assert "n1 is asked to step down (4 times, the last at 10.935 s)." in [line.text for line in explanation.lines]
+    assert not {"f8", "f9"} & set(explanation.faults), "they came after the bound"
 
 
 def test_a_wait_after_a_partition_tells_of_the_backoff_of_tcp() -> None:
     assert "TCP's next retry was up to 16.10 s away" in str(told(RECORDED / "backoff.jsonl.gz"))
 
 
-def test_a_retry_of_tcp_that_comes_long_after_the_bound_is_in_the_story() -> None:
+def test_a_retry_of_tcp_that_comes_long_after_the_deadline_is_in_the_explanation() -> None:
     assert "TCP's next retry was up to 2" in str(told(RECORDED / "etcd-backoff.jsonl.gz"))
 
 
 def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
-    story = told(RECORDED / "nats-votes.jsonl.gz")
-    assert story.why.endswith(" on n1, n2 and n3: n2 no longer had its vote on disk when it stepped down.")
+    explanation = told(RECORDED / "nats-votes.jsonl.gz")
+    assert explanation.why.endswith(" on n1, n2 and n3: n2 no longer had its vote on disk when it stepped down.")
     texts = ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
-    assert [line.text for line in story.lines[1:3]] == texts
+    assert [line.text for line in explanation.lines[1:3]] == texts
 
 
 # ---- every violation -------------------------------------------------------------------------------------------------
@@ -119,7 +121,7 @@ def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_ve
 @pytest.mark.parametrize(
     "path", [*sorted(RECORDED.iterdir()), *sorted((TESTS / "histories").glob("bad-*.jsonl"))], ids=lambda p: p.name
 )
-def test_every_violation_of_a_history_has_a_story(path: Path) -> None:
+def test_every_violation_of_a_history_has_an_explanation(path: Path) -> None:
     violations = check(path).worst_first
     record = RunRecord.of(read(path), violations)
     for violation in violations:
@@ -141,19 +143,19 @@ def test_every_violation_of_a_history_has_a_story(path: Path) -> None:
         ("votes-by-sid", "although its log was behind"),
     ],
 )
-def test_the_story_of_a_planted_bug_describes_it(bug: str, why: str) -> None:
+def test_the_explanation_of_a_planted_bug_describes_it(bug: str, why: str) -> None:
     run = load(TESTS / "bugs" / f"{bug}.json").run()
-    story = story_of(run.ops, run.verdict)
-    assert story is not None
-    assert_well_formed(story)
-    assert why in story.why
-    assert story.faults
+    explanation = explanation_of(run.ops, run.verdict)
+    assert explanation is not None
+    assert_well_formed(explanation)
+    assert why in explanation.why
+    assert explanation.faults
 
 
-def test_all_faults_of_a_shrunk_run_are_its_story() -> None:
+def test_all_faults_of_a_shrunk_run_are_its_explanation() -> None:
     case = load(TESTS / "bugs" / "leader-on-hearsay.json")
     run = case.run()
-    whole, shrunk = (story_of(run.ops, run.verdict, is_shrunk=is_shrunk) for is_shrunk in (False, True))
+    whole, shrunk = (explanation_of(run.ops, run.verdict, is_shrunk=is_shrunk) for is_shrunk in (False, True))
     assert whole is not None
     assert shrunk is not None
     assert set(whole.faults) < set(shrunk.faults) == {fault.id for fault in case.schedule.faults}
@@ -167,9 +169,9 @@ def test_a_restart_that_has_ended_is_named_and_faults_in_force_are_not(tmp_path:
     history.fault("f1", "loss", [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}], begin=1)
     history.fault("f2", "pause", [{"paused": ["n1"]}], begin=1.5, hosts=["n1"])
     restart(history, "f3", "n2", at=2, epoch=0)
-    story = story_in(history, tmp_path, "epochs")
-    assert story.why == "n2 went back to an earlier epoch after a restart. Not shown: 1 more fault (packet loss)."
-    assert story.faults == ["f3"]
+    explanation = explanation_in(history, tmp_path, "epochs")
+    assert explanation.why == "n2 went back to an earlier epoch after a restart. Not shown: 1 more fault (packet loss)."
+    assert explanation.faults == ["f3"]
 
 
 @pytest.mark.parametrize(
@@ -179,7 +181,7 @@ def test_a_restart_that_has_ended_is_named_and_faults_in_force_are_not(tmp_path:
 def test_a_server_that_reports_only_its_leaderships_forgot_its_epoch_when_it_first_led_an_earlier_one(
     inferred: bool, has_forgotten: bool, tmp_path: Path
 ) -> None:
-    history = histories.Story(3)
+    history = histories.HistoryBuilder(3)
     history.entries = [entry for entry in history.entries if entry[-1].f != "state"]  # they report epochs
 
     def lead(host: str, epoch: int, at: float, **fields: object) -> None:
@@ -198,9 +200,9 @@ def test_a_server_that_reports_only_its_leaderships_forgot_its_epoch_when_it_fir
     kill("f2", at=14)
     history.add("n1", "info", "state", {"sid": 1, "role": "LOOKING", "granted": {"epoch": 3, "to": 2}}, at=15)
     lead("n2", 2, at=16)
-    story = story_in(history, tmp_path, "unique-leader")
-    assert ("n1 had restarted without its epoch" in story.why) is has_forgotten
-    assert inferred or story.faults[0] == "f1"
+    explanation = explanation_in(history, tmp_path, "unique-leader")
+    assert ("n1 had restarted without its epoch" in explanation.why) is has_forgotten
+    assert inferred or explanation.faults[0] == "f1"
 
 
 def test_no_fault_is_named_if_none_concerned_the_server(tmp_path: Path) -> None:
@@ -208,10 +210,10 @@ def test_no_fault_is_named_if_none_concerned_the_server(tmp_path: Path) -> None:
     restart(history, "f1", "n1", at=2)
     history.epochs["n2"] = (0, 0)
     history.state("n2", at=2.2)
-    story = story_in(history, tmp_path, "epochs")
-    assert story.why.endswith("without a restart. No fault hit n2 at the time.")
-    assert not story.faults
-    assert_well_formed(story)
+    explanation = explanation_in(history, tmp_path, "epochs")
+    assert explanation.why.endswith("without a restart. No fault hit n2 at the time.")
+    assert not explanation.faults
+    assert_well_formed(explanation)
 
 
 def test_a_write_that_one_server_lacks_comes_with_its_later_restart(tmp_path: Path) -> None:
@@ -224,7 +226,7 @@ def test_a_write_that_one_server_lacks_comes_with_its_later_restart(tmp_path: Pa
     for host in history.hosts:
         history.read_all(host, [] if host == "n1" else [[1, 1]], at=6)
     history.end(at=7)
-    assert story_in(history, tmp_path, "durability").faults == ["f1"]
+    assert explanation_in(history, tmp_path, "durability").faults == ["f1"]
 
 
 @pytest.mark.parametrize(("kept_by_n2", "has_diverged"), [([3, 3], False), ([3, 4], True)])
@@ -239,27 +241,27 @@ def test_the_largest_loss_is_told_and_servers_diverged_only_if_one_has_much_of_i
         history.read_all(host, [[2, 2], *[kept_by_n2] * (host == "n2"), [6, 6]], at=26)
     history.end(at=27)
     path = history.write(tmp_path / "history.jsonl")
-    story = told(path, "durability")
-    assert story.lines[-1].text.endswith("lacks 4 writes, 3 of them from this time.")
-    assert 20 * S <= story.lines[-2].time < 21 * S
-    assert ["diverged" in text for text in (story.why, check(path).damage[0].text)] == [has_diverged] * 2
+    explanation = told(path, "durability")
+    assert explanation.lines[-1].text.endswith("lacks 4 writes, 3 of them from this time.")
+    assert 20 * S <= explanation.lines[-2].time < 21 * S
+    assert ["diverged" in text for text in (explanation.why, check(path).impact[0].text)] == [has_diverged] * 2
 
 
 def test_a_kill_that_waited_for_a_write_stands_after_the_last_report_of_its_server() -> None:
     run = load(TESTS / "bugs" / "proposed-before-stored.json").run()
-    story = story_of(run.ops, run.verdict)
-    assert story is not None
-    assert [line.fault is not None for line in story.lines] == [False, True, False]
+    explanation = explanation_of(run.ops, run.verdict)
+    assert explanation is not None
+    assert [line.fault is not None for line in explanation.lines] == [False, True, False]
 
 
 def test_a_server_that_has_followed_a_leader_since_is_not_blamed_on_an_old_fault(tmp_path: Path) -> None:
     history = led()
-    history.fault("f1", "partition", cut("n1", "n2 n3"), begin=1, end=2)
+    history.fault("f1", "partition", partition("n1", "n2 n3"), begin=1, end=2)
     history.state("n1", at=1.5)
     history.state("n1", "FOLLOWING", "broadcast", at=2.2, leader=3, epoch=1)
     history.fault("f2", "pause", [{"paused": ["n3"]}], begin=5, hosts=["n3"])
     history.end(at=15)
-    assert story_in(history, tmp_path, "convergence").faults == ["f2"]
+    assert explanation_in(history, tmp_path, "convergence").faults == ["f2"]
 
 
 @pytest.mark.parametrize(("is_killed", "faults"), [(False, ["f1"]), (True, ["f2"])])
@@ -270,7 +272,7 @@ def test_a_mild_fault_is_named_only_if_there_is_no_other(is_killed: bool, faults
         restart(history, "f2", "n2", at=2, epoch=0)
     history.epochs["n2"] = (0, 0)
     history.state("n2", at=2.8)
-    assert story_in(history, tmp_path, "epochs").faults == faults
+    assert explanation_in(history, tmp_path, "epochs").faults == faults
 
 
 @pytest.mark.parametrize(("end", "faults"), [(8, {"f2"}), (None, {"f1", "f2"})])
@@ -288,9 +290,9 @@ def test_a_power_cut_of_a_killed_server_comes_first_and_keeps_its_name(tmp_path:
     history = led()
     history.fault("f2", "power-cut", [{"down": ["n2"]}], begin=2.2, end=2.4, hosts=["n2"])
     restart(history, "f1", "n2", at=2, epoch=0)
-    story = story_in(history, tmp_path, "epochs")
-    assert story.faults == ["f2", "f1"]
-    assert "n2 dies in a power cut" in str(story)
+    explanation = explanation_in(history, tmp_path, "epochs")
+    assert explanation.faults == ["f2", "f1"]
+    assert "n2 dies in a power cut" in str(explanation)
 
 
 def test_a_server_that_cannot_start_comes_with_the_fault_after_which_it_never_served(tmp_path: Path) -> None:
@@ -299,15 +301,15 @@ def test_a_server_that_cannot_start_comes_with_the_fault_after_which_it_never_se
     history.follow("n1", "n3", 1, at=1.8)
     history.fault("f2", "kill", [{"down": ["n1"]}], begin=3, end=4, hosts=["n1"])
     history.stopped("n1", at=3.01)
-    history.fault("f3", "partition", cut("n1", "n2 n3"), begin=6, end=9)
+    history.fault("f3", "partition", partition("n1", "n2 n3"), begin=6, end=9)
     history.phase("everyone", at=9.5)
     for at in (4.1, 7, 10, 20):
         history.add("n1", "info", "started", {}, at=at)
         history.add("n1", "info", "stopped", {"how": "exit", "code": 1, "last_lines": ["bad journal"]}, at=at + 0.1)
     history.end(at=30)
-    story = story_in(history, tmp_path, "no-crash")
-    assert story.why.startswith("n1 exited each time that it was started")
-    assert story.faults == ["f2"]
+    explanation = explanation_in(history, tmp_path, "no-crash")
+    assert explanation.why.startswith("n1 exited each time that it was started")
+    assert explanation.faults == ["f2"]
 
 
 @pytest.mark.parametrize(("again", "stance"), [(False, "had never stopped leading"), (True, "had begun to lead again")])
@@ -315,7 +317,7 @@ def test_a_leader_that_never_stopped_is_told_from_one_that_began_again(
     again: bool, stance: str, tmp_path: Path
 ) -> None:
     history = led()
-    history.fault("f1", "partition", cut("n3", "n1 n2"), begin=1, end=5)
+    history.fault("f1", "partition", partition("n3", "n1 n2"), begin=1, end=5)
     history.create(1, at=1.2, server="n3")
     history.elect("n2", epoch=2, at=1.5, voters="n1 n2")
     if again:
@@ -326,15 +328,15 @@ def test_a_leader_that_never_stopped_is_told_from_one_that_began_again(
     history.phase("everyone", at=6)
     for host in history.hosts:
         history.read_all(host, [[2, 2]], at=7)
-    story = story_in(history, tmp_path, "durability")
-    assert story.why == f"n3 {stance}, and went on acknowledging writes after n2 took over."
-    assert story.faults == ["f1"]
+    explanation = explanation_in(history, tmp_path, "durability")
+    assert explanation.why == f"n3 {stance}, and went on acknowledging writes after n2 took over."
+    assert explanation.faults == ["f1"]
 
 
 def test_a_primary_whose_whole_time_is_lost_comes_with_both_promotions(tmp_path: Path) -> None:
-    history = PrimaryStory(run={"unjudged": ["unique-leader", "epochs", "evidence"]})
+    history = PrimaryHistoryBuilder(run={"unjudged": ["unique-leader", "epochs", "evidence"]})
     history.writes("n1", 1, 1, 10)
-    history.fault("cut", "partition", cut("n1", "n2 d1 d2 d3"), begin=10, end=16)
+    history.fault("cut", "partition", partition("n1", "n2 d1 d2 d3"), begin=10, end=16)
     history.idles("n1", 12)
     history.promote("n2", 14)
     history.writes("n2", 10, 18, 25)
@@ -342,22 +344,22 @@ def test_a_primary_whose_whole_time_is_lost_comes_with_both_promotions(tmp_path:
     history.promote("n1", 30)
     history.writes("n1", 30, 31, 62)
     history.idles("n2", 41)
-    story = story_in(history.finish(n1=[[1, 9], [30, 60]], n2=[[1, 16]]), tmp_path, "durability")
-    assert story.why == "The servers diverged: n1 lacks writes that n2 still has."
-    assert sorted(story.faults) == ["cut", "pause"]
-    assert [line.host for line in story.lines if " becomes the " in line.text] == ["n2", "n1"]
-    assert story.focus is not None
-    assert story.focus[0] < 10 * S < 30 * S < story.focus[1]
+    explanation = explanation_in(history.finish(n1=[[1, 9], [30, 60]], n2=[[1, 16]]), tmp_path, "durability")
+    assert explanation.why == "The servers diverged: n1 lacks writes that n2 still has."
+    assert sorted(explanation.faults) == ["cut", "pause"]
+    assert [line.host for line in explanation.lines if " becomes the " in line.text] == ["n2", "n1"]
+    assert explanation.focus is not None
+    assert explanation.focus[0] < 10 * S < 30 * S < explanation.focus[1]
 
 
 def test_a_leader_without_a_quorum_is_blamed_on_the_fault_that_lasted(tmp_path: Path) -> None:
     history = led()
     history.fault("f1", "pause", [{"paused": ["n1", "n2"]}], begin=1.9, end=2.1, hosts=["n1", "n2"])
-    history.fault("f2", "partition", cut("n3", "n1 n2"), begin=2, end=7)
+    history.fault("f2", "partition", partition("n3", "n1 n2"), begin=2, end=7)
     history.end(at=8)
-    story = story_in(history, tmp_path, "stepping-down")
-    assert story.faults == ["f2"]
-    assert story.lines[-1].text.endswith("n3 still leads."), "the end of a partition is no recovery"
+    explanation = explanation_in(history, tmp_path, "stepping-down")
+    assert explanation.faults == ["f2"]
+    assert explanation.lines[-1].text.endswith("n3 still leads."), "the end of a partition is no recovery"
 
 
 def test_the_one_server_that_does_not_follow_is_named_with_its_reason(tmp_path: Path) -> None:
@@ -367,72 +369,72 @@ def test_the_one_server_that_does_not_follow_is_named_with_its_reason(tmp_path: 
         history.state("n1", "FOLLOWING", "discovery", at=at, leader=3)
         history.state("n1", at=at + 0.1, reason="refused\x1b[2J")
     history.end(at=9)
-    story = story_in(history, tmp_path, "convergence")
-    assert story.servers == ["n1"]
-    assert 'n1 has started over 3 times ("refused\\u001b[2J")' in str(story)
+    explanation = explanation_in(history, tmp_path, "convergence")
+    assert explanation.servers == ["n1"]
+    assert 'n1 has started over 3 times ("refused\\u001b[2J")' in str(explanation)
 
 
-@pytest.mark.parametrize("cut_off_at", [1.5, 2.5])
-def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(cut_off_at: float, tmp_path: Path) -> None:
-    history = histories.Story(3)
+@pytest.mark.parametrize("isolated_at", [1.5, 2.5])
+def test_a_lost_write_is_explained_in_a_system_that_reports_only_roles(isolated_at: float, tmp_path: Path) -> None:
+    history = histories.HistoryBuilder(3)
     for at, leader, hosts in ((1, "n3", "n1 n2 n3"), (3, "n1", "n1 n2"), (5, "n1", "n3")):
         for host in hosts.split():
             state = {"role": "LEADING" if host == leader else "FOLLOWING", "leader": history.sid(leader)}
             history.add(host, "info", "state", state, at=at)
-    history.fault("f1", "partition", cut("n3", "n1 n2"), begin=cut_off_at, end=4.5)
+    history.fault("f1", "partition", partition("n3", "n1 n2"), begin=isolated_at, end=4.5)
     history.create(1, at=2, server="n3")
     history.phase("everyone", at=6)
     for host in history.hosts:
         history.read_all(host, [], at=7)
-    story = story_in(history, tmp_path, "durability")
-    assert story.why == "n1 took over, and writes from n3's time as leader are lost."
-    assert story.faults == ["f1"]
-    assert "epoch" not in str(story)
+    explanation = explanation_in(history, tmp_path, "durability")
+    assert explanation.why == "n1 took over, and writes from n3's time as leader are lost."
+    assert explanation.faults == ["f1"]
+    assert "epoch" not in str(explanation)
 
 
-def _paused_leader(history: histories.Story) -> None:
+def _paused_leader(history: histories.HistoryBuilder) -> None:
     history.fault("f1", "pause", [{"paused": ["n3"]}], begin=1, end=3.005, hosts=["n3"])
     history.elect("n2", epoch=2, at=1.5, voters="n1 n2")
 
 
-def _cut_off_follower(history: histories.Story) -> None:
-    history.fault("f1", "partition", cut("n1", "n2 n3"), begin=1, end=4)
+def _isolated_follower(history: histories.HistoryBuilder) -> None:
+    history.fault("f1", "partition", partition("n1", "n2 n3"), begin=1, end=4)
 
 
 @pytest.mark.parametrize(
     ("events", "server", "why", "faults"),
     [
         (_paused_leader, "n3", "it had never stopped leading after n2 took over", ["f1"]),
-        (_cut_off_follower, "n1", "n1 answered a read with outdated data as a follower", ["f1"]),
+        (_isolated_follower, "n1", "n1 answered a read with outdated data as a follower", ["f1"]),
         (lambda history: history.state("n1", at=1), "n1", "while it followed no leader", []),
         (lambda history: None, "n3", "n3 answered a read with outdated data as the leader", []),
     ],
 )
 def test_a_stale_read_is_explained_by_what_its_server_was(
-    events: Callable[[histories.Story], object], server: str, why: str, faults: list[str], tmp_path: Path
+    events: Callable[[histories.HistoryBuilder], object], server: str, why: str, faults: list[str], tmp_path: Path
 ) -> None:
     history = led(claimed=["linearizable-reads"], read_mode="local")
     events(history)
     history.create(1, at=2, server="n2")
     history.read(1, server, at=3)
-    story = story_in(history, tmp_path, "linearizable-reads")
-    assert_well_formed(story)
-    assert story.why.startswith("With the read mode local, ")
-    assert why in story.why
-    assert story.faults == faults
+    explanation = explanation_in(history, tmp_path, "linearizable-reads")
+    assert_well_formed(explanation)
+    assert explanation.why.startswith("With the read mode local, ")
+    assert why in explanation.why
+    assert explanation.faults == faults
 
 
 @pytest.mark.parametrize(
-    ("run", "promise", "why"),
+    ("run", "guarantee", "why"),
     [
         ({}, "durability", "n2 let a client read a write that was never acknowledged"),
         ({"dirty_reads": True}, "linearizable-reads", "n2 let a client read a write that did not last"),
     ],
 )
 def test_a_value_that_was_only_read_is_not_called_acknowledged(
-    run: dict[str, bool], promise: str, why: str, tmp_path: Path
+    run: dict[str, bool], guarantee: str, why: str, tmp_path: Path
 ) -> None:
-    history = histories.Story(3, claimed=["linearizable-reads"], **run)
+    history = histories.HistoryBuilder(3, claimed=["linearizable-reads"], **run)
     history.elect("n3", epoch=1, at=0.5)
     history.create(1, at=1, type="info")
     history.add(8, "ok", "read", [1, 1], at=1.5, server="n2")
@@ -444,21 +446,21 @@ def test_a_value_that_was_only_read_is_not_called_acknowledged(
     for host in history.hosts:
         history.read_all(host, [], at=5.1)
     history.end(at=6)
-    assert story_in(history, tmp_path, promise).why.startswith(why)
+    assert explanation_in(history, tmp_path, guarantee).why.startswith(why)
 
 
-def test_a_valid_run_has_no_story(tmp_path: Path) -> None:
-    assert story_of(list[Op](), histories.good().check(tmp_path)) is None
+def test_a_passing_run_has_no_explanation(tmp_path: Path) -> None:
+    assert explanation_of(list[Op](), histories.good().check(tmp_path)) is None
 
 
-def test_a_cut_in_one_direction_cuts_nobody_off() -> None:
-    assert not cut_off(InjectedFault("f1", "partition", 0, links={"n1": ["n2", "n3"]}))
+def test_a_one_way_partition_isolates_nobody() -> None:
+    assert not describe_isolation(InjectedFault("f1", "partition", 0, links={"n1": ["n2", "n3"]}))
 
 
 def test_a_leader_that_gives_up_just_after_the_heal_did_not_step_down_before_it(tmp_path: Path) -> None:
     history = led()
-    history.fault("f1", "partition", histories.cut("n3", "n1 n2"), begin=1, end=8)
+    history.fault("f1", "partition", histories.partition("n3", "n1 n2"), begin=1, end=8)
     history.elect("n2", epoch=2, at=1.5, voters="n1 n2")
     history.follow("n3", "n2", 2, at=8.03)
     history.end(at=9)
-    assert story_in(history, tmp_path, "stepping-down").lines[-1].text.endswith("n3 still leads.")
+    assert explanation_in(history, tmp_path, "stepping-down").lines[-1].text.endswith("n3 still leads.")

@@ -17,7 +17,7 @@ from onethrone.harness.report import clients
 from onethrone.harness.report.build import build
 from onethrone.harness.report.clients import ClientRequests, RequestRow
 from onethrone.harness.report.outputs.page import render
-from tests.checker.story import Story
+from tests.checker.history_builder import HistoryBuilder
 from tests.harness.report.pages import expand
 from tests.support.browser import Open
 
@@ -25,18 +25,18 @@ Request = tuple[str, str | None, float, float]
 """Its `f`, its outcome or None, and the seconds at which it was sent and answered."""
 
 
-def story_of(*requests: Request) -> Story:
-    story = Story(3)
-    story.elect("n1", epoch=1, at=0.5)
+def history_with(*requests: Request) -> HistoryBuilder:
+    builder = HistoryBuilder(3)
+    builder.elect("n1", epoch=1, at=0.5)
     for number, (f, outcome, sent, answered) in enumerate(requests):
         value = {"connect": None, "create": number, "read": [0, None], "read-all": []}[f]
-        story.add(number, "invoke", f, value, at=sent, server="n1")
+        builder.add(number, "invoke", f, value, at=sent, server="n1")
         if outcome:
-            story.add(number, outcome, f, value, at=answered, server="n1")
-    story.phase("everyone", at=25)
-    story.phase("end", at=30)
-    story.end(at=40)
-    return story
+            builder.add(number, outcome, f, value, at=answered, server="n1")
+    builder.phase("everyone", at=25)
+    builder.phase("end", at=30)
+    builder.end(at=40)
+    return builder
 
 
 def write(outcome: str | None, sent: float, answered: float = 0) -> Request:
@@ -58,18 +58,18 @@ def write(outcome: str | None, sent: float, answered: float = 0) -> Request:
     ],
 )
 def test_the_longest_time_without_a_write(tmp_path: Path, requests: list[Request], span_s: tuple[float, float]) -> None:
-    verdict, length_s = story_of(*requests).check(tmp_path), round(span_s[1] - span_s[0], 3)
+    verdict, length_s = history_with(*requests).check(tmp_path), round(span_s[1] - span_s[0], 3)
     assert verdict.without_write == tuple(round(time * 1e9) for time in span_s)
     assert verdict.longest.without_write_s == length_s
     assert format_duration(length_s) in verdict.summary
 
 
-def view_of(story: Story, folder: Path) -> dict[str, Any]:
-    return build(folder, check(story.write(folder / "history.jsonl")))
+def view_of(builder: HistoryBuilder, folder: Path) -> dict[str, Any]:
+    return build(folder, check(builder.write(folder / "history.jsonl")))
 
 
 def test_a_run_without_clients_says_nothing_about_them(tmp_path: Path) -> None:
-    view = view_of(story_of(), tmp_path)
+    view = view_of(history_with(), tmp_path)
     assert view["data"]["clients"] is None
     page = render(view, "").partition("<script")[0]
     assert 'id="clients"' not in page
@@ -77,8 +77,10 @@ def test_a_run_without_clients_says_nothing_about_them(tmp_path: Path) -> None:
 
 
 def test_requests_are_counted_and_plotted_by_outcome(tmp_path: Path) -> None:
-    story = story_of(write("ok", 2), write("fail", 3, 3.001), write("info", 4, 6), write(None, 7), ("read", "ok", 8, 9))
-    view = view_of(story, tmp_path)
+    builder = history_with(
+        write("ok", 2), write("fail", 3, 3.001), write("info", 4, 6), write(None, 7), ("read", "ok", 8, 9)
+    )
+    view = view_of(builder, tmp_path)
     assert view["clients"].rows == [RequestRow("writes", 4, 1, 1, 2), RequestRow("reads", 1, 1, 0, 0)]
     data = view["data"]["clients"]
     points = [(*expand(series["bins"]), *expand(series["low"])) for series in data["latency"]]
@@ -121,8 +123,10 @@ MARKS = """([color, y]) => {
 
 @pytest.mark.browser
 def test_the_plots_follow_the_timelines_axis(open_report: Open, tmp_path: Path) -> None:
-    story = story_of(*(write("fail" if 14 <= n / 10 < 16 else "ok", n / 10, n / 10 + 0.01) for n in range(10, 240)))
-    page = open_report(tmp_path, check(story.write(tmp_path / "history.jsonl")))
+    builder = history_with(
+        *(write("fail" if 14 <= n / 10 < 16 else "ok", n / 10, n / 10 + 0.01) for n in range(10, 240))
+    )
+    page = open_report(tmp_path, check(builder.write(tmp_path / "history.jsonl")))
     for key in "0+":
         before = page.locator("#lanes").get_attribute("data-until")
         page.keyboard.press(key)

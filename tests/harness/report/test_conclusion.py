@@ -7,56 +7,56 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.report.conclusion import conclusion
-from tests.checker.lease_story import LeaseStory
-from tests.checker.primary_story import PrimaryStory
-from tests.checker.story import Story, good
+from tests.checker.history_builder import HistoryBuilder, good
+from tests.checker.lease_builder import LeaseHistoryBuilder
+from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 
-def shown(story: Story, folder: Path) -> str:
-    return conclusion(folder, story.check(folder))
+def shown(builder: HistoryBuilder, folder: Path) -> str:
+    return conclusion(folder, builder.check(folder))
 
 
-def ending_with(story: Story, **lists: list[list[int]]) -> Story:
-    story.entries = [entry for entry in story.entries if entry[2].f != "read-all"]
+def ending_with(builder: HistoryBuilder, **lists: list[list[int]]) -> HistoryBuilder:
+    builder.entries = [entry for entry in builder.entries if entry[2].f != "read-all"]
     for host, ranges in lists.items():
-        story.read_all(host, ranges, at=8.1)
-    return story
+        builder.read_all(host, ranges, at=8.1)
+    return builder
 
 
 @pytest.mark.parametrize("is_complete", [True, False])
-def test_lost_writes_are_shown_although_durability_is_not_claimed(is_complete: bool, tmp_path: Path) -> None:
-    story = ending_with(good(unjudged=["durability"]), n1=[[2, 5]], n2=[[2, 5]], n3=[[2, 5]])
+def test_lost_writes_are_shown_although_durability_is_not_enforced(is_complete: bool, tmp_path: Path) -> None:
+    builder = ending_with(good(unjudged=["durability"]), n1=[[2, 5]], n2=[[2, 5]], n3=[[2, 5]])
     if not is_complete:
-        story.drop("end", 9.0)
-    output = shown(story, tmp_path)
+        builder.drop("end", 9.0)
+    output = shown(builder, tmp_path)
     assert "Not claimed: Lost 1 of 4 acknowledged writes." in output
     assert "Not tested  lost writes" not in output
 
 
 @pytest.mark.parametrize("resumes", [True, False])
 def test_an_overlap_that_no_lease_can_prevent_is_shown(resumes: bool, tmp_path: Path) -> None:
-    story = LeaseStory()
-    story.acts("n2", 1, 10)
-    story.pause("n2", 10.1, 40)
-    story.acts("n3", 22, 90)
+    builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, 10)
+    builder.pause("n2", 10.1, 40)
+    builder.works("n3", 22, 90)
     if resumes:
-        story.acts("n2", 40.2, 45)
-    output = shown(story.finish(90), tmp_path)
+        builder.works("n2", 40.2, 45)
+    output = shown(builder.finish(90), tmp_path)
     assert output.startswith("Valid")
     assert ("A limit of leases: n2 and n3 both acted for 4.60 s." in output) is resumes
 
 
 @pytest.mark.parametrize("second", [[2], [1, 2]])
 def test_a_primary_that_lost_an_append_has_not_kept_all(second: list[int], tmp_path: Path) -> None:
-    story = PrimaryStory(run={"claimed": ["linearizable"]})
-    story.writes("n1", 1, 1, 10)
-    story.append(1, [1], "n1", 5)
-    story.kill("n1", 10, 20)
-    story.promote("n2", 14)
-    story.writes("n2", 10, 15, 60)
-    story.append(2, second, "n2", 16)
-    story.streams("n1", "n2", 21)
-    output = shown(story.finish(n1=[[1, 54]], n2=[[1, 54]]), tmp_path)
+    builder = PrimaryHistoryBuilder(run={"claimed": ["linearizable"]})
+    builder.writes("n1", 1, 1, 10)
+    builder.append(1, [1], "n1", 5)
+    builder.kill("n1", 10, 20)
+    builder.promote("n2", 14)
+    builder.writes("n2", 10, 15, 60)
+    builder.append(2, second, "n2", 16)
+    builder.streams("n1", "n2", 21)
+    output = shown(builder.finish(n1=[[1, 54]], n2=[[1, 54]]), tmp_path)
     assert ("none lost" in output) is (1 in second)
     assert "Not tested  lost writes" not in output
 
@@ -64,11 +64,11 @@ def test_a_primary_that_lost_an_append_has_not_kept_all(second: list[int], tmp_p
 @pytest.mark.parametrize(("outcome", "line"), [("info", "A server is sent a write"), ("fail", "A server refuses")])
 def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_path: Path) -> None:
     kept = [[1, 5], [9, 9]] if outcome == "fail" else [[1, 5]]
-    story = ending_with(good(), n1=kept, n2=kept, n3=kept)
-    story.add(7, "invoke", "create", 9, at=3.2, via="lb:5000")
-    story.add(7, outcome, "create", 9, at=3.3, via="lb:5000")
-    story.read(9, "n2", 3.5, found=True)
-    assert line in shown(story, tmp_path)
+    builder = ending_with(good(), n1=kept, n2=kept, n3=kept)
+    builder.add(7, "invoke", "create", 9, at=3.2, via="lb:5000")
+    builder.add(7, outcome, "create", 9, at=3.3, via="lb:5000")
+    builder.read(9, "n2", 3.5, found=True)
+    assert line in shown(builder, tmp_path)
 
 
 def test_a_write_that_some_server_still_has_is_not_told_as_lost(tmp_path: Path) -> None:
@@ -77,8 +77,8 @@ def test_a_write_that_some_server_still_has_is_not_told_as_lost(tmp_path: Path) 
 
 
 def test_a_kill_stands_where_it_struck_although_its_restart_kills_again(tmp_path: Path) -> None:
-    story = good()
-    story.stopped("n1", at=7.112)
-    story.started("n1", at=7.114)
-    story.state("n1", at=7.111, accepted_epoch=1, current_epoch=1)
-    assert "5.100 s  n1 is killed (until 7.100 s)." in shown(story, tmp_path)
+    builder = good()
+    builder.stopped("n1", at=7.112)
+    builder.started("n1", at=7.114)
+    builder.state("n1", at=7.111, accepted_epoch=1, current_epoch=1)
+    assert "5.100 s  n1 is killed (until 7.100 s)." in shown(builder, tmp_path)

@@ -24,7 +24,7 @@ from onethrone.harness.report.edn import edn, value
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.support.paths import TESTS
 from tests.support.simulations import killed_leader
 
@@ -217,7 +217,7 @@ def test_what_cannot_be_exported_is_said_in_one_line(
     assert result.stdout == ""
 
 
-def test_a_reader_who_has_seen_enough_is_no_broken_promise(run: Path) -> None:
+def test_a_reader_who_has_seen_enough_is_no_violated_guarantee(run: Path) -> None:
     command = [
         sys.executable,
         "-c",

@@ -13,7 +13,7 @@ from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.cli.report import report
 from onethrone.harness.experiments.failover.rounds import rounds_of
 from onethrone.harness.report.build import build
-from onethrone.harness.report.story import story_of
+from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.watch.status import RunStatus
 from tests.checker.many_groups import HOSTS
 from tests.checker.random_histories import random_history
@@ -45,10 +45,10 @@ def two_groups(tmp_path: Path) -> Path:
     return run.write(tmp_path / "history.jsonl")
 
 
-def test_a_story_names_the_leaders_of_the_group_that_broke_the_promise(two_groups: Path) -> None:
-    story = story_of(read(two_groups), check(two_groups), "unique-leader")
-    assert story is not None
-    assert [line.host for line in story.lines if "becomes the leader of epoch 1" in line.text] == ["n2", "n3"]
+def test_an_explanation_names_the_leaders_of_the_group_that_violated_the_guarantee(two_groups: Path) -> None:
+    explanation = explanation_of(read(two_groups), check(two_groups), "unique-leader")
+    assert explanation is not None
+    assert [line.host for line in explanation.lines if "becomes the leader of epoch 1" in line.text] == ["n2", "n3"]
 
 
 def test_a_campaign_takes_no_leader_of_one_group_for_that_of_another(two_groups: Path) -> None:

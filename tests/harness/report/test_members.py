@@ -14,18 +14,18 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
-from tests.checker.story import cut
-from tests.harness.report.member_stories import Changing, disrupted, leader_replaced, two_majorities
+from tests.checker.history_builder import partition
+from tests.harness.report.membership_histories import Changing, disrupted, leader_replaced, two_majorities
 from tests.harness.report.pages import drawn_labels, lane_point
 from tests.support.browser import Open
 
 
-def view_of(story: Changing, folder: Path) -> dict[str, Any]:
-    return build(folder, check(story.finish().write(folder / "history.jsonl")))
+def view_of(builder: Changing, folder: Path) -> dict[str, Any]:
+    return build(folder, check(builder.finish().write(folder / "history.jsonl")))
 
 
-def causes(story: Changing, folder: Path) -> list[str]:
-    return [row.why for row in view_of(story, folder)["changes"].rows[1:]]
+def causes(builder: Changing, folder: Path) -> list[str]:
+    return [row.why for row in view_of(builder, folder)["changes"].rows[1:]]
 
 
 def test_a_host_changes_its_status_at_the_request_and_at_the_decision() -> None:
@@ -40,11 +40,11 @@ def test_a_host_changes_its_status_at_the_request_and_at_the_decision() -> None:
 
 
 def test_ops_that_the_checker_would_refuse_change_nothing() -> None:
-    story = Changing()
-    story.change("f1", "remove", "n9", at=3)
-    story.change("f2", "explode", "n1", at=4)
-    story.add("n1", "info", "members", {"voters": 3}, at=5)
-    assert Timeline.of(story.ops).roster.changes == {}
+    builder = Changing()
+    builder.change("f1", "remove", "n9", at=3)
+    builder.change("f2", "explode", "n1", at=4)
+    builder.add("n1", "info", "members", {"voters": 3}, at=5)
+    assert Timeline.of(builder.ops).roster.changes == {}
 
 
 def test_markdown_has_each_change_and_a_leader_that_exits_at_its_removal_has_not_crashed(tmp_path: Path) -> None:
@@ -56,72 +56,72 @@ def test_markdown_has_each_change_and_a_leader_that_exits_at_its_removal_has_not
 
 
 def test_a_quorum_is_that_of_the_voters_at_the_time(tmp_path: Path) -> None:
-    story = leader_replaced()
-    story.fault("f5", "partition", cut("n2", "n3 n4"), begin=22, end=28)
-    story.campaigns("n4", 4, at=23)
-    story.wins("n4", 4, "n3", at=23.2)
-    assert causes(story, tmp_path)[1] == "n2 was cut off from n3 and n4 (partition f5)."
+    builder = leader_replaced()
+    builder.fault("f5", "partition", partition("n2", "n3 n4"), begin=22, end=28)
+    builder.campaigns("n4", 4, at=23)
+    builder.wins("n4", 4, "n3", at=23.2)
+    assert causes(builder, tmp_path)[1] == "n2 was cut off from n3 and n4 (partition f5)."
 
 
 def test_a_loss_during_a_change_names_both(tmp_path: Path) -> None:
-    story = Changing()
-    story.change("f1", "remove", "n3", at=4, outcome="info")
-    story.fault("f2", "kill", [{"down": ["n1"]}], begin=5, hosts=["n1"])
-    story.wins("n2", 3, "n3", at=6)
-    assert causes(story, tmp_path) == ["n1 was killed (kill f2), while the removal of n3 (f1) was undecided."]
+    builder = Changing()
+    builder.change("f1", "remove", "n3", at=4, outcome="info")
+    builder.fault("f2", "kill", [{"down": ["n1"]}], begin=5, hosts=["n1"])
+    builder.wins("n2", 3, "n3", at=6)
+    assert causes(builder, tmp_path) == ["n1 was killed (kill f2), while the removal of n3 (f1) was undecided."]
 
 
 def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> None:
     view = view_of(disrupted(), tmp_path)
     assert [row.change.cause for row in view["changes"].rows] == ["start", "disrupted"]
     assert view["opening"].why == "n3 had been removed, and still deposed the leader."
-    story = view_of(disrupted(times=12), tmp_path)["opening"]
-    assert story.why.endswith(", while n3 ran although it had been removed.")
-    assert story.faults == ["f1"]
+    explanation = view_of(disrupted(times=12), tmp_path)["opening"]
+    assert explanation.why.endswith(", while n3 ran although it had been removed.")
+    assert explanation.faults == ["f1"]
 
 
-def test_the_story_says_of_which_voters_a_majority_is(tmp_path: Path) -> None:
-    story = leader_replaced()
-    story.stopped("n2", at=21)
-    story.campaigns("n3", 4, at=22)
-    story.campaigns("n4", 4, at=22)
-    lines = [line.text for line in view_of(story, tmp_path)["opening"].lines]
+def test_the_explanation_says_of_which_voters_a_majority_is(tmp_path: Path) -> None:
+    builder = leader_replaced()
+    builder.stopped("n2", at=21)
+    builder.campaigns("n3", 4, at=22)
+    builder.campaigns("n4", 4, at=22)
+    lines = [line.text for line in view_of(builder, tmp_path)["opening"].lines]
     assert "From here on, n3 and n4 are a healthy majority of the voters n2, n3 and n4." in lines
 
 
-def test_the_story_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
-    story = view_of(two_majorities(), tmp_path)["opening"]
-    assert story.why.endswith("; the addition of n4 was undecided at the time.")
-    assert [line.text for line in story.lines if line.fault == "f2"] == [
+def test_the_explanation_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
+    explanation = view_of(two_majorities(), tmp_path)["opening"]
+    assert explanation.why.endswith("; the addition of n4 was undecided at the time.")
+    assert [line.text for line in explanation.lines if line.fault == "f2"] == [
         "The addition of n4 begins, and stays undecided."
     ]
 
 
 def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path) -> None:
-    story = Changing()
-    story.says("n3", "FOLLOWING", 2, leader=1, epoch=2, accepted_epoch=2)
-    story.change("f1", "remove", "n3", at=3)
-    story.lists("n1 n2", "n1 n2", at=3.1)
-    story.stopped("n3", at=3.5)
-    story.change("f2", "add-voter", "n3", at=4)
-    story.started("n3", at=4.1)
-    story.says("n3", "LOOKING", 4.2, accepted_epoch=0)
-    story.says("n3", "LEADING", 5, epoch=2, established=True)
-    assert "restarted without" not in view_of(story, tmp_path)["opening"].why
+    builder = Changing()
+    builder.says("n3", "FOLLOWING", 2, leader=1, epoch=2, accepted_epoch=2)
+    builder.change("f1", "remove", "n3", at=3)
+    builder.lists("n1 n2", "n1 n2", at=3.1)
+    builder.stopped("n3", at=3.5)
+    builder.change("f2", "add-voter", "n3", at=4)
+    builder.started("n3", at=4.1)
+    builder.says("n3", "LOOKING", 4.2, accepted_epoch=0)
+    builder.says("n3", "LEADING", 5, epoch=2, established=True)
+    assert "restarted without" not in view_of(builder, tmp_path)["opening"].why
 
 
-def test_an_unknown_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:
-    story = Changing()
-    story.change("f1", "remove", "n3", at=4)
-    story.lists("n1", "n1 n2", at=5)
-    view = view_of(story, tmp_path)
-    assert view["doubts"][0].title == "A change of members was still undecided at the end."
+def test_an_inconclusive_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:
+    builder = Changing()
+    builder.change("f1", "remove", "n3", at=4)
+    builder.lists("n1", "n1 n2", at=5)
+    view = view_of(builder, tmp_path)
+    assert view["reason_groups"][0].title == "A change of members was still undecided at the end."
     assert view["members"].rows[0].outcome == "Undecided: n2 has not listed it."
 
 
 def test_the_live_view_shows_the_members(tmp_path: Path) -> None:
-    story = leader_replaced()
-    watcher = HistoryWatcher(story.write(tmp_path / "history.jsonl"))
+    builder = leader_replaced()
+    watcher = HistoryWatcher(builder.write(tmp_path / "history.jsonl"))
     watcher.read(1 << 20)
     lines = ["".join(text for text, _ in line).split()[:2] for line in frame(watcher, 100, 24)]
     assert lines[2:7] == [["n1", "removed"], ["n2", "voter"], ["n3", "voter"], ["n4", "voter"], ["n5", "spare"]]

@@ -23,7 +23,7 @@ from onethrone.harness.report.next_steps import KnownFinding, brief, known_findi
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.systems.findings import FINDINGS
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
 
 
@@ -89,7 +89,7 @@ def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in:
         pytest.param("nats-votes", ('"accepted_epoch":3', '"accepted_epoch":0'), id="votes lost with their term"),
     ],
 )
-def test_another_bug_with_the_same_damage_is_not_taken_for_it(name: str, edit: tuple[str, str], tmp_path: Path) -> None:
+def test_another_bug_with_the_same_impact_is_not_taken_for_it(name: str, edit: tuple[str, str], tmp_path: Path) -> None:
     folder = run_folder(tmp_path, name, edit)
     assert check(folder).valid is False
     assert finding_of(folder) is None
@@ -117,10 +117,10 @@ def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
         assert f"({finding.page.removeprefix('docs/findings.md')})" in (ROOT / "docs/findings.md").read_text()
 
 
-def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_damage(tmp_path: Path) -> None:
+def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_impact(tmp_path: Path) -> None:
     assert commands_of(run_folder(tmp_path, "forgets-term")) == [
         "run --schedule RUN --system pysyncobj@0.3.16",
-        "shrink RUN --promise durability",
+        "shrink RUN --guarantee durability",
         "run --schedule RUN",
         "bisect RUN --versions 0.3.14..",
         "report RUN --to md",
@@ -135,7 +135,7 @@ def test_a_shrunk_case_is_not_shrunk_again_and_a_system_without_releases_is_not_
     assert commands_of(folder) == ["run --schedule RUN", "report RUN --to md", "pack RUN"]
 
 
-def test_a_valid_run_offers_another_seed_only_if_the_seed_decides_its_faults(tmp_path: Path) -> None:
+def test_a_passing_run_offers_another_seed_only_if_the_seed_decides_its_faults(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "out-of-order")
     (folder / "plan.toml").write_text('[nemesis]\nschedule = ""\n')
     assert commands_of(folder) == ["run --plan RUN/plan.toml --seed 2", "run --schedule RUN"]
@@ -147,14 +147,14 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
     end = '"f":"end","value":{'
     folder = run_folder(tmp_path, "out-of-order", (end, end + '"hindered":{"n1":"no state of n1 could be read"},'))
     verdict = check(folder)
-    assert [reason.code for reason in verdict.unknown] == ["hindered"]
+    assert [reason.code for reason in verdict.inconclusive] == ["hindered"]
     assert [step.label for step in next_steps(folder, verdict, Timeline.of(read(folder)))] == ["Run it again"]
 
 
-def test_the_terminal_gets_the_story_the_finding_and_the_next_command(tmp_path: Path) -> None:
+def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
-    story, finding, step = str(brief(folder, check(folder))).split("\n\n")
-    assert "restarted without their term" in story
+    explanation, finding, step = str(brief(folder, check(folder))).split("\n\n")
+    assert "restarted without their term" in explanation
     assert "0.3.16" in finding
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
@@ -178,18 +178,18 @@ def no_put(ops: Iterable[Op]) -> Iterator[Violation]:
 
 def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
     """Write a run in which a put of the user's breaks their promise, and return its briefing."""
-    story = good(promises={"no-put": "checks.py:no_put"}, workload=workload, **({"groups": {}} if groups else {}))
+    builder = good(promises={"no-put": "checks.py:no_put"}, workload=workload, **({"groups": {}} if groups else {}))
     for number in range(groups):
-        story.add("controller", "info", "group", {"group": f"g{number}", "members": ["n1", "n2", "n3"]}, at=0.001)
-    for op in story.ops:
+        builder.add("controller", "info", "group", {"group": f"g{number}", "members": ["n1", "n2", "n3"]}, at=0.001)
+    for op in builder.ops:
         if groups and op.f == "state":
             op.value["group"] = f"g{groups - 1}"
-    story.add(FIRST_PROCESS, "invoke", "own:put", "k", at=3.1)
-    story.add(FIRST_PROCESS, "ok", "own:put", "k", at=3.2)
-    verdict = check(story.write(folder / "history.jsonl"), promises={"no-put": no_put})
+    builder.add(FIRST_PROCESS, "invoke", "own:put", "k", at=3.1)
+    builder.add(FIRST_PROCESS, "ok", "own:put", "k", at=3.2)
+    verdict = check(builder.write(folder / "history.jsonl"), guarantees={"no-put": no_put})
     verdict_file.write(verdict, folder / "results.json")
     (folder / "schedule.json").write_text("{}")
-    (folder / "plan.toml").write_text('promises = ["checks.py:no_put"]')
+    (folder / "plan.toml").write_text('guarantees = ["checks.py:no_put"]')
     return str(brief(folder, verdict))
 
 
@@ -203,6 +203,6 @@ def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path
         onethrone.main(["bisect", str(tmp_path), *releases], standalone_mode=False)
 
 
-def test_the_story_of_an_own_promise_names_no_leader_of_many(tmp_path: Path) -> None:
+def test_the_explanation_of_an_own_guarantee_names_no_leader_of_many(tmp_path: Path) -> None:
     assert "n3, the leader," in run_with_a_put(tmp_path)
     assert "the leader" not in run_with_a_put(tmp_path, groups=2)

@@ -19,8 +19,8 @@ from onethrone.harness.report.columns import StringTable
 from onethrone.harness.report.formatting import duration, format_field, timestamp, visible
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.outputs.page import render
-from tests.checker.story import Story, cut
-from tests.support.stories import MS, S
+from tests.checker.history_builder import HistoryBuilder, partition
+from tests.support.report_histories import MS, S
 from tests.support.verdicts import verdict_with
 
 
@@ -33,15 +33,15 @@ def test_what_a_server_did_not_report_is_left_out(role: str) -> None:
 
 def test_rates_and_times_are_written_with_their_units() -> None:
     assert format_field("bytes_per_s", 19262) == ("bytes", "19262/s")
-    assert format_field("bound_s", 3.25) == ("bound", "3.25 s")
+    assert format_field("deadline_s", 3.25) == ("deadline", "3.25 s")
 
 
 def test_one_of_a_thing_is_singular(tmp_path: Path) -> None:
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.fault("f1", "partition", cut("n3", "n1", "n2"), begin=2, end=7)
-    story.end(at=8)
-    page = render(build(tmp_path, story.check(tmp_path)), "")
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "partition", partition("n3", "n1", "n2"), begin=2, end=7)
+    builder.end(at=8)
+    page = render(build(tmp_path, builder.check(tmp_path)), "")
     assert set(re.findall(r" 1 (epochs?|faults?|violations?)\b", page)) == {"epoch", "fault", "violation"}
 
 

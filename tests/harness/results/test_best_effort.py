@@ -11,12 +11,12 @@ import pytest
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.runs.judging import write_verdict
+from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.run import RunOutcome
 from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE
 
-BROKEN = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
+VIOLATED = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
 REPORT = "onethrone.harness.report.outputs.page.build"
 ONE = "simulate --schedule RUN"
 
@@ -43,7 +43,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ("shrink RUN --runs 3 --jobs 1", REPORT, KeyError("x"), 0, "the report cannot be written"),
         (
             "shrink RUN --runs 3 --jobs 1",
-            "onethrone.harness.shrink.run.story_of",
+            "onethrone.harness.shrink.run.explanation_of",
             KeyError("x"),
             0,
             "the story",
@@ -76,7 +76,7 @@ def test_a_run_on_hosts_keeps_its_verdict_without_a_report(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     folder = RunFolder(tmp_path, tmp_path.parent)
-    shutil.copy(BROKEN, folder.history)
+    shutil.copy(VIOLATED, folder.history)
     fail(monkeypatch, REPORT, KeyError("x"))
     outcome = RunOutcome(write_verdict(folder, Progress(quiet=True)), folder)
     assert (outcome.exit_code, outcome.to_json()["report"]) == (1, None)
@@ -90,7 +90,7 @@ def test_check_prints_the_verdict_without_its_details(
 ) -> None:
     fail(monkeypatch, "onethrone.harness.cli.check.render", KeyError("x"))
     with pytest.raises(SystemExit, match=r"^1$"):
-        main(["check", "-v", str(BROKEN)])
+        main(["check", "-v", str(VIOLATED)])
     out, err = capsys.readouterr()
     assert out.startswith("Invalid: ")
     assert "details cannot be shown" in err

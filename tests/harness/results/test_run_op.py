@@ -12,7 +12,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim, Timing
+from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Node, Profile, Timing
 from onethrone.harness.systems.onethrone_system import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
@@ -20,13 +20,13 @@ from onethrone.harness.systems.zookeeper.system import ZooKeeper
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 
 
-class Claimless(Onethrone):
+class WithoutGuarantees(Onethrone):
     """Onethrone's server with other claims, and without clients."""
 
-    claims: Sequence[PromiseClaim] = ()
+    guarantees: Sequence[GuaranteeSpec] = ()
 
     def profile(self) -> Profile:
-        return Profile("claimless", self.claims, Timing(detect_s=1.0))
+        return Profile("bare", self.guarantees, Timing(detect_s=1.0))
 
     def clients(self) -> Any:
         return None
@@ -34,7 +34,7 @@ class Claimless(Onethrone):
 
 @pytest.mark.parametrize("tick_ms", [1, 7, 100, 333, 500, 2000])
 @pytest.mark.parametrize(("init_limit", "sync_limit", "most_ms"), [(4, 2, 1000), (1, 9, 1), (10, 5, 60_000)])
-def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
+def test_the_deadlines_that_a_run_states_are_those_of_histories_that_state_none(
     tick_ms: int, init_limit: int, sync_limit: int, most_ms: int
 ) -> None:
     settings = ZooKeeperSettings(tick_ms, init_limit, sync_limit, most_ms)
@@ -42,14 +42,14 @@ def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
         value = run_value("x", 0, kind(settings, THREE), THREE)
         stated = msgspec.convert(value, RunOp)
         silent = msgspec.convert({**value, "bounds": {}}, RunOp)
-        assert stated.bounds.convergence_s is not None
-        assert stated.bounds.stepping_down_s is not None
+        assert stated.deadlines.convergence_s is not None
+        assert stated.deadlines.stepping_down_s is not None
         assert stated.convergence_ns == silent.convergence_ns
         assert stated.stepping_down_ns == silent.stepping_down_ns
 
 
 @pytest.mark.parametrize(
-    ("system", "by_host", "claimed"),
+    ("system", "by_host", "enforced"),
     [
         ("etcd", {}, ["linearizable-reads", "linearizable"]),
         ("onethrone", {}, None),
@@ -57,20 +57,20 @@ def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
         ("zookeeper", {"n2": "onethrone"}, None),
     ],
 )
-def test_linearizable_reads_are_claimed_only_by_a_system_that_says_so(
-    system: str, by_host: dict[str, str], claimed: list[str] | None
+def test_linearizable_reads_are_enforced_only_by_a_system_that_says_so(
+    system: str, by_host: dict[str, str], enforced: list[str] | None
 ) -> None:
     value = run_value("x", 0, mixed.create(system, by_host, None, THREE), THREE)
-    assert value.get("claimed") == claimed
+    assert value.get("claimed") == enforced
     assert "linearizable-reads" not in value["unjudged"], "older checkers refuse a name that they do not know"
 
 
-def test_a_mixed_ensemble_claims_linearizable_reads_only_if_all_its_systems_do() -> None:
-    claim = PromiseClaim("linearizable-reads")
-    assert [mixed._weakest([[claim], other])[0].kind for other in ([claim], [])] == ["always", "reported"]
+def test_a_mixed_ensemble_guarantees_linearizable_reads_only_if_all_its_systems_do() -> None:
+    spec = GuaranteeSpec("linearizable-reads")
+    assert [mixed._weakest([[spec], other])[0].kind for other in ([spec], [])] == ["always", "reported"]
 
 
-def test_a_bound_of_the_plan_takes_the_place_of_the_systems_and_of_its_formula() -> None:
+def test_a_deadline_of_the_plan_takes_the_place_of_the_systems_and_of_its_formula() -> None:
     value = run_value("x", 0, Onethrone(ZooKeeperSettings(), THREE), THREE, {"convergence_s": 6.0})
     assert value["bounds"] == {"convergence_s": 6.0, "stepping_down_s": 4.0, "boot_s": 15.0, "detection_s": 1.0}
     assert list(value["why"]) == ["stepping-down"]
@@ -96,24 +96,24 @@ def test_only_our_own_server_reports_completely_and_the_slowest_boot_counts(
     assert (value["complete_reports"], "reports_from" in value) == (complete, not complete)
 
 
-def test_what_a_system_does_not_claim_is_not_judged_and_the_reason_stands_beside_it() -> None:
+def test_what_a_system_does_not_guarantee_is_not_checked_and_the_reason_stands_beside_it() -> None:
     value = run_value("x", 0, ZooKeeper(ZooKeeperSettings(), THREE), THREE)
     assert value["unjudged"] == ["evidence"]
     assert "which epoch" in value["why"]["evidence"]
 
 
-def test_without_clients_durability_is_not_judged() -> None:
-    system = Claimless(ZooKeeperSettings(), THREE)
-    system.claims = [
-        PromiseClaim("convergence", "within", 3.0),
-        PromiseClaim("stepping-down", "reported", 2.0, why="it never does"),
+def test_without_clients_durability_is_not_checked() -> None:
+    system = WithoutGuarantees(ZooKeeperSettings(), THREE)
+    system.guarantees = [
+        GuaranteeSpec("convergence", "within", 3.0),
+        GuaranteeSpec("stepping-down", "reported", 2.0, why="it never does"),
     ]
     value = run_value("x", 0, system, THREE)
     assert value["unjudged"] == ["stepping-down", "durability", "availability", "catch-up"]
-    assert value["why"]["durability"] == "claimless has no client that could write and read"
+    assert value["why"]["durability"] == "bare has no client that could write and read"
     assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 0.5}
 
 
-def test_a_system_that_states_no_bound_is_refused() -> None:
-    with pytest.raises(UsageError, match="claimless states no bound for convergence"):
-        run_value("x", 0, Claimless(ZooKeeperSettings(), THREE), THREE)
+def test_a_system_that_states_no_deadline_is_refused() -> None:
+    with pytest.raises(UsageError, match="bare states no bound for convergence"):
+        run_value("x", 0, WithoutGuarantees(ZooKeeperSettings(), THREE), THREE)

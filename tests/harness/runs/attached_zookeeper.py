@@ -76,5 +76,5 @@ def verdict(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     result: dict[str, Any] = json.loads(done.stdout)
     assert not result["violations"], result
     if result["valid"] == "unknown":
-        assert "starved" in {reason.code for reason in check(Path(result["run"])).unknown}, result["summary"]
+        assert "starved" in {reason.code for reason in check(Path(result["run"])).inconclusive}, result["summary"]
     return result

@@ -88,7 +88,7 @@ def test_so_does_a_run_whose_controller_is_killed_in_the_middle(config: Path, tm
     history = tmp_path / "results" / "current" / "history.jsonl"
     options = ("--plan", plan(config, tmp_path, heal_after_s=HEAL_AFTER_S), "--results", tmp_path / "results")
     controller = subprocess.Popen(
-        [*ONETHRONE, "run", *options, "--kinds", "kill,pause"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        [*ONETHRONE, "run", *options, "--faults", "kill,pause"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
         wait_for(lambda: history.exists() and b'"f":"kill"' in history.read_bytes().replace(b" ", b""), "a kill", 600)
@@ -119,14 +119,14 @@ detect_s = 1.5
 leads = 'Have quorum of supporters.* last processed zxid: (?P<epoch>0x[0-9a-f]+)00000000'
 follows = 'Peer state changed: following - broadcast'
 no_leader = 'QuorumPeer@\d+\] - LOOKING'
-[claims]
+[guarantees]
 unique-leader = "always"
 """
 
 
 def test_a_system_in_a_file_is_attached_by_the_end_of_its_log(config: Path, tmp_path: Path) -> None:
     (tmp_path / "keeper.toml").write_text(DESCRIBED)
-    options = ("--json", "--time-limit", "40", "--kinds", "partition,kill,pause")  # it claims no bound for a failover
+    options = ("--json", "--time-limit", "40", "--faults", "partition,kill,pause")  # it claims no bound for a failover
     result = verdict(run(plan(config, tmp_path, system="keeper.toml"), *options))
     assert sum(result["counts"]["faults_verified"].values()) >= 5
     wait_for(lambda: serves(config), "the ensemble has a leader", 120)

@@ -31,8 +31,8 @@ SCHEDULE = """
 {"schema": 3, "seed": 1, "servers": 3, "calm_s": 0.5, "majority_at_s": 3, "everyone_at_s": 4, "duration_s": 5,
  "until": "converged",
  "faults": [
-  {"id": "f1", "kind": "kill", "at_s": 0.5, "for_s": 1, "targets": "leader", "until": "converged"},
-  {"id": "f2", "kind": "partition", "shape": "isolate", "at_s": 2.5, "targets": "leader", "after": "converged"}
+  {"id": "f1", "type": "kill", "at_s": 0.5, "for_s": 1, "targets": "leader", "until": "converged"},
+  {"id": "f2", "type": "partition", "shape": "isolate", "at_s": 2.5, "targets": "leader", "after": "converged"}
  ]}
 """
 
@@ -51,7 +51,7 @@ def start(lab: Lab, host: str, command: str, files: Mapping[str, bytes]) -> None
         remote.run(["sh", f"{HOME}/start"])
 
 
-def judged(lab: Lab, folder: Path, system: str, first: str = "kill") -> dict[str, Any]:
+def run_and_check(lab: Lab, folder: Path, system: str, first: str = "kill") -> dict[str, Any]:
     """Kill the leader, and then isolate the next one."""
     (folder / "schedule.json").write_text(SCHEDULE.replace("kill", first))
     options = ("--json", "--schedule", str(folder / "schedule.json"))
@@ -73,7 +73,7 @@ def etcd_options(host: str) -> dict[str, Any]:
     }
 
 
-def test_etcd_with_flags_with_variables_and_with_a_file_is_judged_and_keeps_its_data(lab: Lab, tmp_path: Path) -> None:
+def test_etcd_with_flags_with_variables_and_with_a_file_is_checked_and_keeps_its_data(lab: Lab, tmp_path: Path) -> None:
     flags = " ".join(f"--{name} {value}" for name, value in etcd_options("n1").items())
     variables = " ".join(f"ETCD_{name.upper().replace('-', '_')}={value}" for name, value in etcd_options("n2").items())
     config = "".join(f"{name}: {value}\n" for name, value in (etcd_options("n3") | {"logger": "zap"}).items())
@@ -86,7 +86,7 @@ def test_etcd_with_flags_with_variables_and_with_a_file_is_judged_and_keeps_its_
         return on_host(lab, "n1", f"curl -s -m 5 -d {request} {ADDRESSES['n1']}:2389/v3/kv/range || true")
 
     wait_for(lambda: "revision" in everything(), "the cluster has a leader", 60)
-    result = judged(lab, tmp_path, "etcd")
+    result = run_and_check(lab, tmp_path, "etcd")
     ops = list(read(Path(result["run"])))
     assert ops[0].value["settings"] == {"heartbeat_ms": 50, "election_ms": 600}
     assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 2
@@ -96,7 +96,7 @@ def test_etcd_with_flags_with_variables_and_with_a_file_is_judged_and_keeps_its_
 
 @pytest.mark.attach
 @pytest.mark.pypi
-def test_nats_is_refused_without_its_debug_log_and_then_judged_by_its_streams(lab: Lab, tmp_path: Path) -> None:
+def test_nats_is_refused_without_its_debug_log_and_then_checked_by_its_streams(lab: Lab, tmp_path: Path) -> None:
     routes = ", ".join(f"nats://{address}:6333" for address in ADDRESSES.values())
     for host in HOSTS:
         config = f"""
@@ -117,7 +117,7 @@ def test_nats_is_refused_without_its_debug_log_and_then_judged_by_its_streams(la
 
     for host in HOSTS:
         on_host(lab, host, f"cd {HOME}; echo 'debug: true' >> nats.conf; kill -HUP $(cat pid)")
-    result = judged(lab, tmp_path, "nats")
+    result = run_and_check(lab, tmp_path, "nats")
     ops = list(read(Path(result["run"])))
     assert {op.value["label"] for op in ops if op.f == "label"} == {"the meta group", "stream S1", "stream S2"}
     assert (
@@ -142,7 +142,7 @@ def test_ovsdb_of_the_catalog_is_attached_by_its_settings_although_its_log_names
     wait_for(lambda: all("cluster member" in on_host(lab, host, status) for host in HOSTS), "all have joined", 60)
     for host in HOSTS:
         on_host(lab, host, f": > {HOME}/log")
-    result = judged(lab, tmp_path, f"ovsdb/port=6643/user=root/database=theirs/control={HOME}/ctl")
+    result = run_and_check(lab, tmp_path, f"ovsdb/port=6643/user=root/database=theirs/control={HOME}/ctl")
     states = [op.value for op in read(Path(result["run"])) if op.f == "state"]
     assert len({state["epoch"] for state in states if state["established"]}) >= 2
     assert {state["sid"] for state in states if state["role"] == "FOLLOWING" and state["leader"]} == {1, 2, 3}
@@ -159,7 +159,7 @@ def installed(lab: Lab, program: Program) -> str:
     return prefix
 
 
-def bound_s(result: dict[str, Any]) -> float:
+def deadline_s(result: dict[str, Any]) -> float:
     return float(next(iter(read(Path(result["run"])))).value["bounds"]["convergence_s"])
 
 
@@ -177,7 +177,7 @@ def test_mongodb_is_attached_with_its_own_timeout_port_and_key(lab: Lab, tmp_pat
     initiate = json.dumps({"_id": "own", "members": members, "settings": {"electionTimeoutMillis": 3000}})
     ask = f"{env} mongo --quiet --port 27555 --eval {shlex.quote(f'rs.initiate({initiate}); db.isMaster().primary')}"
     wait_for(lambda: on_host(lab, "n1", f"{ask} || true").strip().endswith(":27555"), "there is a primary", 90)
-    assert bound_s(judged(lab, tmp_path, "mongodb")) == 56
+    assert deadline_s(run_and_check(lab, tmp_path, "mongodb")) == 56
 
 
 @pytest.mark.attach
@@ -201,4 +201,4 @@ def test_vault_is_attached_with_its_own_timeout(lab: Lab, tmp_path: Path) -> Non
     wait_for(lambda: all("open" in on_host(lab, host, unseal) for host in HOSTS), "all are unsealed", 120)
     peers = f"VAULT_TOKEN={keys['root_token']} {vault} operator raft list-peers || true"
     wait_for(lambda: on_host(lab, "n1", peers).count("true") == 3, "all vote", 120)
-    assert bound_s(judged(lab, tmp_path, "vault", first="pause")) == 40
+    assert deadline_s(run_and_check(lab, tmp_path, "vault", first="pause")) == 40

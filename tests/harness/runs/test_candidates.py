@@ -13,7 +13,7 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import CONVERGED, Fault
 from onethrone.nemesis.schedule import Schedule
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, longest_stall_s, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, longest_stall_s, onethrone
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.lab
@@ -38,7 +38,7 @@ if CAREFUL:
 election = client.Election("/lock")
 election.run(work)
 """
-ACTS = "while :; do echo ACT; sleep 0.1; done"
+WORK_LOOP = "while :; do echo ACT; sleep 0.1; done"
 
 
 def run(
@@ -73,8 +73,8 @@ def codes(folder: Path) -> set[str]:
     return {violation.code for violation in check(latest_run(folder)).violations}
 
 
-def cut(leases: float) -> Fault:
-    return Fault("f1", "partition", 0.3, leases, "acting", shape="isolate", until=CONVERGED)
+def partition(leases: float) -> Fault:
+    return Fault("f1", "partition", 0.3, leases, "working", shape="isolate", until=CONVERGED)
 
 
 def kill(name: str, at: float, leases: float, target: str) -> Fault:
@@ -84,8 +84,8 @@ def kill(name: str, at: float, leases: float, target: str) -> Fault:
 @pytest.mark.system
 @pytest.mark.pypi
 def test_careful_candidates_on_zookeeper_pass_and_run_only_while_it_serves(tmp_path: Path) -> None:
-    result = run_kazoo(tmp_path, cut(2))
-    assert_valid_unless_starved(result, tmp_path)
+    result = run_kazoo(tmp_path, partition(2))
+    assert_passed_unless_starved(result, tmp_path)
     ops = list(read(latest_run(tmp_path)))
     serves = next(op.index for op in ops if op.f == "state" and op.value["established"])
     first = {f: next(op.index for op in ops if op.f == f and op.process != "n1") for f in ("started", "act", "phase")}
@@ -96,8 +96,10 @@ def test_careful_candidates_on_zookeeper_pass_and_run_only_while_it_serves(tmp_p
 
 
 @pytest.mark.pypi
-def test_one_cut_makes_two_leaders_of_the_python_kubernetes_client_act_at_once(tmp_path: Path) -> None:
-    result = run(tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(cut(4),), hosts=3)
+def test_one_partition_makes_two_leaders_of_the_python_kubernetes_client_work_at_once(tmp_path: Path) -> None:
+    result = run(
+        tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(partition(4),), hosts=3
+    )
     outcomes = [(1, {"overlap"})]
     if result.returncode in (0, 2) and longest_stall_s(latest_run(tmp_path)) >= 1.5:  # half a lease is an excuse
         outcomes.append((result.returncode, set()))
@@ -105,29 +107,29 @@ def test_one_cut_makes_two_leaders_of_the_python_kubernetes_client_act_at_once(t
 
 
 @pytest.mark.leases
-def test_a_kazoo_leader_that_ignores_its_session_acts_beside_the_next(tmp_path: Path) -> None:
-    result = run_kazoo(tmp_path, cut(3), careful=False)
+def test_a_kazoo_leader_that_ignores_its_session_works_beside_the_next(tmp_path: Path) -> None:
+    result = run_kazoo(tmp_path, partition(3), careful=False)
     assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
 
 
 @pytest.mark.leases
 @pytest.mark.parametrize("target", ["followers", "store"])
-def test_dead_waiting_candidates_or_a_dead_store_accuse_nobody(tmp_path: Path, target: str) -> None:
-    result = run_kazoo(tmp_path, kill("f1", 0.3, 7, target), kill("f2", 7.5, 2, "acting"))
+def test_dead_waiting_candidates_or_a_dead_store_blame_nobody(tmp_path: Path, target: str) -> None:
+    result = run_kazoo(tmp_path, kill("f1", 0.3, 7, target), kill("f2", 7.5, 2, "working"))
     assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.leases
-def test_candidates_that_all_act_from_the_start_stop_the_run_and_builds_are_sent(tmp_path: Path) -> None:
+def test_candidates_that_all_work_from_the_start_stop_the_run_and_builds_are_sent(tmp_path: Path) -> None:
     (tmp_path / "build").mkdir(mode=0o700)
     for name in ("echo", "sleep"):
         Path(shutil.copy(f"/bin/{name}", tmp_path / "build")).chmod(0o700)
     candidate = f"while :; do {tmp_path}/build/echo ACT; build/sleep 0.1; done"
     options = ["--store", "none", "--lease-time", "1s", "--candidate", candidate, "--upload", f"{tmp_path}/build"]
-    result = run(tmp_path, *options, faults=(cut(2),), hosts=2)
+    result = run(tmp_path, *options, faults=(partition(2),), hosts=2)
     assert result.returncode == 2, result.stdout + result.stderr
     verdict = check(latest_run(tmp_path))
-    assert ([reason.code for reason in verdict.unknown], verdict.counts["faults"]) == (["turns-unclear"], {})
+    assert ([reason.code for reason in verdict.inconclusive], verdict.counts["faults"]) == (["turns-unclear"], {})
     assert "not found" not in (latest_run(tmp_path) / "n1/server.log").read_text()
 
 
@@ -138,12 +140,12 @@ def test_candidates_that_all_act_from_the_start_stop_the_run_and_builds_are_sent
         ("echo no config; exit 3", 600, ["each one ended 3 times", "exit code 3", "| no config"]),
         ("true; nowhere", 600, ["cannot be run", "nowhere: not found"]),
         ("sleep 1000", 3, ["no candidate acted within 3 s", "printed nothing"]),
-        (f"[ {{index}} = 0 ] || sleep 1000; {ACTS.replace('ACT', 'INFO ACT')}", 600, ["does not stand alone"]),
-        (f"[ {{index}} = 0 ] || sleep 1000; {ACTS.replace('ACT', 'acting')}", 600, ["resemble ACT", "| acting"]),
+        (f"[ {{index}} = 0 ] || sleep 1000; {WORK_LOOP.replace('ACT', 'INFO ACT')}", 600, ["does not stand alone"]),
+        (f"[ {{index}} = 0 ] || sleep 1000; {WORK_LOOP.replace('ACT', 'acting')}", 600, ["resemble ACT", "| acting"]),
         ("while :; do yes ACT | head -1000; sleep 1; done", 600, ["buffered"]),
     ],
 )
-def test_without_a_first_act_the_run_is_refused_with_the_reason(
+def test_without_a_first_work_report_the_run_is_refused_with_the_reason(
     tmp_path: Path, start: str, boot_s: int, expected: list[str]
 ) -> None:
     (tmp_path / "app.toml").write_text(f'store = "none"\nstart = "{start}"\nboot_s = {boot_s}')
@@ -153,7 +155,7 @@ def test_without_a_first_act_the_run_is_refused_with_the_reason(
 
 
 @pytest.mark.leases
-def test_a_check_kills_the_acting_candidate_and_measures_the_takeover(tmp_path: Path) -> None:
+def test_a_check_kills_the_working_candidate_and_measures_the_failover(tmp_path: Path) -> None:
     result = onethrone("system", "check", EXAMPLES / "kazoo.toml", "--hosts", "lab:3", "--results", tmp_path, "--json")
     assert result.returncode == 0, result.stdout + result.stderr
     findings = {finding["subject"]: finding for finding in json.loads(result.stdout)["findings"]}

@@ -108,18 +108,18 @@ def test_a_dry_run_needs_no_consent_and_names_each_host_and_fault(capsys: pytest
     with pytest.raises(SystemExit):
         main([*argv, "--json"])
     schedule = schedules.parse(capsys.readouterr().out)
-    assert all(fault.kind in output for fault in schedule.faults)
+    assert all(fault.type in output for fault in schedule.faults)
     with pytest.raises(SystemExit):
         main([*argv, "-v"])
     output = capsys.readouterr().out
     assert schedule.faults
-    assert all(f"  {fault.id:<4} {fault.kind}" in output for fault in schedule.faults)
+    assert all(f"  {fault.id:<4} {fault.type}" in output for fault in schedule.faults)
 
 
 def test_a_given_schedule_that_breaks_the_limits_is_refused_with_each_fault(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    fault = {"id": "f1", "kind": "kill", "at_s": 5.0, "for_s": 2.0, "targets": "all"}
+    fault = {"id": "f1", "type": "kill", "at_s": 5.0, "for_s": 2.0, "targets": "all"}
     times = {"calm_s": 3.0, "majority_at_s": 30.0, "everyone_at_s": 45.0, "duration_s": 60.0}
     (tmp_path / "s.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": [fault]}))
     argv = ["--schedule", str(tmp_path / "s.json"), "--hosts", "lab:3", "--max-down", "2"]

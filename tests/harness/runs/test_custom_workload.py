@@ -22,16 +22,16 @@ def test_the_guide_shows_the_example() -> None:
 
 @pytest.mark.lab
 @pytest.mark.system
-def test_a_workload_runs_through_a_failover_and_its_promise_reads_the_final_lists(tmp_path: Path) -> None:
+def test_a_workload_runs_through_a_failover_and_its_guarantee_reads_the_final_lists(tmp_path: Path) -> None:
     plan = tmp_path / "mine.toml"
     plan.write_text("[workload]\ndeadline_s = 10\n")  # for a busy machine
     process = onethrone(
         *("run", "--plan", plan, "--system", "etcd", "--hosts", "lab:3", "--results", tmp_path / "results"),
-        *("--schedule", one_kill(tmp_path), "--workload", f"{CHECKS}:Puts", "--promise", f"{CHECKS}:no_put_is_lost"),
+        *("--schedule", one_kill(tmp_path), "--workload", f"{CHECKS}:Puts", "--guarantee", f"{CHECKS}:no_put_is_lost"),
     )
     run = latest_run(tmp_path / "results")
     results = json.loads((run / "results.json").read_text())["results"]
-    assert (results["no-put-is-lost"]["valid"], results["durability"]["judged"]) == (True, False), process.stderr
+    assert (results["no-put-is-lost"]["valid"], results["durability"]["checked"]) == (True, False), process.stderr
     assert {op.f for op in read(run) if isinstance(op.process, int)} == {"own:put", "own:list"}
 
     lines = [json.loads(line) for line in (run / "history.jsonl").read_text().splitlines()]
@@ -42,5 +42,5 @@ def test_a_workload_runs_through_a_failover_and_its_promise_reads_the_final_list
 
 def one_kill(folder: Path) -> Path:
     file = folder / "kill.json"
-    file.write_text(complete([{"kind": "kill", "targets": "leader", "until": "converged"}], 3, 1).to_json())
+    file.write_text(complete([{"type": "kill", "targets": "leader", "until": "converged"}], 3, 1).to_json())
     return file

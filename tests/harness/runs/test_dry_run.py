@@ -16,15 +16,15 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 
 
-def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itself() -> None:
+def test_faults_that_only_some_systems_can_suffer_are_generated_as_for_the_run_itself() -> None:
     """Our own leader can be asked to step down; ZooKeeper's cannot."""
 
-    def kinds(system: str) -> set[str]:
+    def fault_types(system: str) -> set[str]:
         plans = [Plan(system=system, seed=seed, hosts=HostsPlan(simulated=5)) for seed in range(20)]
-        return {fault.kind for plan in plans for fault in dry_run(plan).schedule.faults}
+        return {fault.type for plan in plans for fault in dry_run(plan).schedule.faults}
 
-    assert "step-down" in kinds("onethrone")
-    assert "step-down" not in kinds("zookeeper")
+    assert "step-down" in fault_types("onethrone")
+    assert "step-down" not in fault_types("zookeeper")
 
 
 @pytest.mark.parametrize("options", [False, True])
@@ -39,7 +39,7 @@ def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: P
         full_recovery_at_s=14.0,
         faults=(Fault("f1", "step-down", 2.0, 1.0, "leader"),),
     ).save(file)
-    nemesis = NemesisPlan(schedule=str(file)) if options else NemesisPlan(kinds=("step-down",))
+    nemesis = NemesisPlan(schedule=str(file)) if options else NemesisPlan(faults=("step-down",))
     with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
         dry_run(Plan(system="zookeeper", hosts=HostsPlan(simulated=3), nemesis=nemesis))
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from tests.support.lab_runs import assert_valid_unless_starved, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, onethrone
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -26,7 +26,7 @@ alias = 'I am (?P<alias>\S+)'
 leads = { when = "role == 'leader'", epoch = "term" }
 follows = 'following (?P<leader>\w+)'
 no_leader = 'no leader'
-[claims]
+[guarantees]
 unique-leader = "always"
 """
 """The run waits three times `detect_s` for n3 to follow.  That is also the time that a slow n2 has."""
@@ -38,7 +38,7 @@ SCHEDULE = {
     "calm_s": 0.5,
     "majority_at_s": 2,
     "everyone_at_s": 2.5,
-    "faults": [{"kind": "pause", "at_s": 1, "for_s": 0.3, "targets": "leader", "id": "f1"}],
+    "faults": [{"type": "pause", "at_s": 1, "for_s": 0.3, "targets": "leader", "id": "f1"}],
 }
 
 
@@ -47,7 +47,7 @@ def test_a_run_begins_although_one_server_names_no_leader_and_another_names_it_t
     system.write_text(SYSTEM)
     schedule.write_text(json.dumps(SCHEDULE))
     result = onethrone("run", "--system", system, "--hosts", "lab:3", "--schedule", schedule, "--results", results)
-    assert_valid_unless_starved(result, results)
+    assert_passed_unless_starved(result, results)
     ops = list(read(results / "latest"))
     assert any(op.f == "pause" and op.type == "ok" for op in ops)
     states = {op.process: (op.value["role"], op.value["leader"]) for op in ops if op.f == "state"}

@@ -14,8 +14,8 @@ from onethrone.harness import HarnessError
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.runs.judging import write_verdict
-from tests.checker.story import good
+from onethrone.harness.runs.checking import write_verdict
+from tests.checker.history_builder import good
 from tests.support.lab_runs import on_host, onethrone, onethrone_processes
 from tests.support.paths import SCHEDULES
 
@@ -61,7 +61,7 @@ def test_a_run_that_cannot_begin_is_refused_in_one_sentence_and_leaves_no_folder
 
 
 @pytest.mark.slow
-def test_a_run_whose_disk_fills_up_is_judged_by_what_was_recorded_and_leaves_clean_hosts(
+def test_a_run_whose_disk_fills_up_is_checked_by_what_was_recorded_and_leaves_clean_hosts(
     disk: Callable[[str], Path], tmp_path: Path
 ) -> None:
     results, plan = disk("96k"), tmp_path / "plan.toml"

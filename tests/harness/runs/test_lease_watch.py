@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import Op
-from onethrone.checker.leases.watch import TakeoverWatch
+from onethrone.checker.leases.watch import LeaseFailoverWatch
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness import Text
 from onethrone.harness.common.progress import Progress
@@ -21,7 +21,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.nemesis.faults import Fault, resolve
 
-LEASE = LeaseTerms("etcd", duration_s=3, takeover_s=6, grace_s=3)
+LEASE = LeaseTerms("etcd", duration_s=3, failover_deadline_s=6, grace_s=3)
 HOSTS, CANDIDATES = ("s", "a", "b", "c"), ("a", "b", "c")
 FOREVER = math.inf
 
@@ -38,7 +38,7 @@ class Lines(Progress):
 class World(Recorder):
     """A store and three candidates.  `a` has held the lease for a while, and the time is 0 s."""
 
-    def __init__(self, path: Path, unjudged: tuple[str, ...] = (), **more: Any) -> None:
+    def __init__(self, path: Path, unchecked: tuple[str, ...] = (), **more: Any) -> None:
         super().__init__(path)
         self.tick = -100
         """Tenths of a second."""
@@ -48,11 +48,11 @@ class World(Recorder):
             "ensemble": {"s": {"sid": 1}} | ensemble,
             "bounds": {"convergence_s": 6, "stepping_down_s": 6, "boot_s": 3},
         }
-        run = value | {"unjudged": unjudged, "lease": msgspec.to_builtins(LEASE)} | more
+        run = value | {"unjudged": unchecked, "lease": msgspec.to_builtins(LEASE)} | more
         self.progress = Lines()
         self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
-        self.watch = RunWatch(TakeoverWatch(self.monitor), self, Op(0, 0, "controller", "info", "run", run))
-        self.acts: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
+        self.watch = RunWatch(LeaseFailoverWatch(self.monitor), self, Op(0, 0, "controller", "info", "run", run))
+        self.work_spans: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
         """From when to when each candidate acts, five times a second."""
         for host in HOSTS:
             self.report(host, "started")
@@ -71,12 +71,12 @@ class World(Recorder):
     def until(self, at_s: float) -> None:
         while self.tick < round(at_s * 10):
             self.tick += 1
-            for host, (since_s, until_s) in self.acts.items():
+            for host, (since_s, until_s) in self.work_spans.items():
                 if self.tick % 2 == 0 and since_s <= self.tick / 10 <= until_s:
-                    self.monitor.saw_act(host)
+                    self.monitor.saw_work(host)
 
-    def start(self, kind: str, targets: str) -> None:
-        fault = Fault("f1", kind, 0, 1, targets, "isolate" if kind in ("partition", "refuse") else "")
+    def start(self, fault_type: str, targets: str) -> None:
+        fault = Fault("f1", fault_type, 0, 1, targets, "isolate" if fault_type in ("partition", "refuse") else "")
         self.fault = resolve(fault, self.monitor.view(), 1)
         self.step("start")
 
@@ -107,42 +107,42 @@ def world(tmp_path: Path) -> Iterator[World]:
         (FOREVER, FOREVER, ("bound", 6)),
         (2, FOREVER, ("bound", 11)),
     ],
-    ids=["takeover", "overlap", "failsafe", "no takeover"],
+    ids=["failover", "overlap", "failsafe", "no takeover"],
 )
-def test_a_cut_is_held_until_it_has_shown_what_it_can(
+def test_a_partition_is_held_until_it_has_shown_what_it_can(
     world: World, old_stops_s: float, new_begins_s: float, end: tuple[str, int]
 ) -> None:
-    world.acts = {"a": (0, old_stops_s), "b": (new_begins_s, FOREVER)}
-    world.start("partition", "acting")
+    world.work_spans = {"a": (0, old_stops_s), "b": (new_begins_s, FOREVER)}
+    world.start("partition", "working")
     assert world.wait() == end
 
 
 @pytest.mark.parametrize(("phase", "end_s"), [("storm", 9), ("majority", 11)])
-def test_a_takeover_that_is_not_claimed_is_waited_out_only_at_the_end(tmp_path: Path, phase: str, end_s: int) -> None:
-    with contextlib.closing(World(tmp_path / "history.jsonl", ("takeover",))) as world:
-        world.acts["a"] = (0, 2)
+def test_a_failover_that_is_not_enforced_is_waited_out_only_at_the_end(tmp_path: Path, phase: str, end_s: int) -> None:
+    with contextlib.closing(World(tmp_path / "history.jsonl", ("failover",))) as world:
+        world.work_spans["a"] = (0, 2)
         world.note("controller", "info", "phase", {"phase": phase})
-        world.start("partition", "acting")
+        world.start("partition", "working")
         assert world.wait() == ("bound", end_s)
 
 
-def test_a_cut_is_held_until_a_slow_leader_has_acted_twice_beside_its_rival(world: World) -> None:
-    world.acts = {}
-    old_acts_s = [2.5 * number for number in range(1, 12)]
-    for at_s in old_acts_s[:5]:
+def test_a_partition_is_held_until_a_slow_leader_has_worked_twice_beside_its_rival(world: World) -> None:
+    world.work_spans = {}
+    old_reports_s = [2.5 * number for number in range(1, 12)]
+    for at_s in old_reports_s[:5]:
         world.until(at_s)
-        world.monitor.saw_act("a")
-    world.start("partition", "acting")
-    world.acts = {"b": (15.2, FOREVER)}
-    for at_s in old_acts_s[5:8]:  # only the act at 20 s is surely later than the rival's first
+        world.monitor.saw_work("a")
+    world.start("partition", "working")
+    world.work_spans = {"b": (15.2, FOREVER)}
+    for at_s in old_reports_s[5:8]:  # only the act at 20 s is surely later than the rival's first
         world.until(at_s)
         assert not world.watch.outcome()
-        world.monitor.saw_act("a")
+        world.monitor.saw_work("a")
     assert world.wait() == ("bound", 23)
 
 
-@pytest.mark.parametrize(("targets", "end_s"), [("waiting", 2), ("acting", 6), ("store", 6)])
-def test_a_holder_that_sat_out_a_fault_is_watched_until_a_rival_would_act(
+@pytest.mark.parametrize(("targets", "end_s"), [("waiting", 2), ("working", 6), ("store", 6)])
+def test_a_holder_that_sat_out_a_fault_is_watched_until_a_rival_would_work(
     world: World, targets: str, end_s: int
 ) -> None:
     world.start("refuse", targets)
@@ -152,12 +152,12 @@ def test_a_holder_that_sat_out_a_fault_is_watched_until_a_rival_would_act(
 
 
 def test_candidates_that_take_short_turns_end_a_wait_after_two_leases(world: World) -> None:
-    world.acts = {}
-    world.start("kill", "acting")
+    world.work_spans = {}
+    world.start("kill", "working")
     world.step("stop")
     outcomes = []
     for turn in range(1, 6):
-        world.acts = {CANDIDATES[turn % 3]: (2 * turn, 2 * turn + 0.6)}
+        world.work_spans = {CANDIDATES[turn % 3]: (2 * turn, 2 * turn + 0.6)}
         world.until(2 * turn + 0.6)
         outcomes.append(world.watch.outcome())
     assert outcomes == ["", "", "", "", "converged"]
@@ -165,7 +165,7 @@ def test_candidates_that_take_short_turns_end_a_wait_after_two_leases(world: Wor
 
 @pytest.mark.parametrize(("healed", "end_s"), [(False, 4.6), (True, 1.0)])
 def test_quick_turns_that_are_announced_are_no_overlap(world: World, healed: bool, end_s: float) -> None:
-    world.acts = {}
+    world.work_spans = {}
     world.start("kill", "waiting")
     if healed:
         world.step("stop")
@@ -173,7 +173,7 @@ def test_quick_turns_that_are_announced_are_no_overlap(world: World, healed: boo
         assert world.tick < 100
         world.until(world.tick / 10 + 0.2)
         world.report(host := "ac"[world.tick // 2 % 2], "lead")
-        world.monitor.saw_act(host)
+        world.monitor.saw_work(host)
     assert (outcome, world.tick / 10) == ("converged", end_s)
     assert not any("both act" in line for line in world.progress.lines)
 
@@ -184,9 +184,11 @@ def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> No
     assert world.wait() == ("converged", 8)
 
 
-@pytest.mark.parametrize(("first_act_s", "end_s"), [(-9.5, 1), (-6, 4), (-1, 6)])
-def test_a_restarted_rival_gets_as_long_as_the_first_act_took(world: World, first_act_s: float, end_s: int) -> None:
-    world.note("a", "info", "act", {}, at=round((first_act_s + 10) * 1e9))
+@pytest.mark.parametrize(("first_work_s", "end_s"), [(-9.5, 1), (-6, 4), (-1, 6)])
+def test_a_restarted_rival_gets_as_long_as_the_first_work_report_took(
+    world: World, first_work_s: float, end_s: int
+) -> None:
+    world.note("a", "info", "act", {}, at=round((first_work_s + 10) * 1e9))
     world.start("kill", "waiting")
     world.step("stop")
     world.report("b", "started")
@@ -194,27 +196,27 @@ def test_a_restarted_rival_gets_as_long_as_the_first_act_took(world: World, firs
 
 
 def test_an_overlap_for_good_is_waited_out_only_once(world: World) -> None:
-    world.acts["b"] = (0, FOREVER)
+    world.work_spans["b"] = (0, FOREVER)
     world.until(1)
     assert world.wait() == ("bound", 6)
     assert world.wait() == ("converged", 6)
-    world.acts["c"] = (6, FOREVER)
+    world.work_spans["c"] = (6, FOREVER)
     world.until(7)
     assert world.wait() == ("bound", 11), "a new one counts"
 
 
 @pytest.mark.parametrize(("stops_s", "end_s"), [(1, 2), (FOREVER, 5)])
 def test_without_a_store_the_wait_is_only_for_the_lease_to_expire(world: World, stops_s: float, end_s: int) -> None:
-    world.acts["a"] = (0, stops_s)
+    world.work_spans["a"] = (0, stops_s)
     world.start("kill", "store")
     assert world.wait() == ("converged", end_s)
 
 
 @pytest.mark.parametrize(("back_s", "end"), [(None, ("bound", 16)), (6, ("bound", 21))])
-def test_the_takeover_is_awaited_from_the_return_of_the_store_and_a_back_off(
+def test_the_failover_is_awaited_from_the_return_of_the_store_and_a_back_off(
     world: World, back_s: int | None, end: tuple[str, int]
 ) -> None:
-    world.acts = {}
+    world.work_spans = {}
     world.start("kill", "store")
     world.report("s", "stopped")
     world.until(4)
@@ -235,14 +237,14 @@ def test_a_back_off_outlasts_a_wait_and_is_forgotten_in_the_end(world: World, ca
     world.until(24 + calm_s)
     world.report("c", "started")
     outcome, since_s = world.wait()
-    world.acts = {}
+    world.work_spans = {}
     world.report("a", "stopped")
     assert outcome == "converged"
     assert world.wait() == ("bound", since_s + waits_s)
 
 
 def test_candidates_in_a_crash_loop_do_not_prolong_a_wait_for_ever(world: World) -> None:
-    world.acts = {}
+    world.work_spans = {}
     world.until(2)
     while not world.watch.outcome():
         for host in CANDIDATES:
@@ -251,19 +253,19 @@ def test_candidates_in_a_crash_loop_do_not_prolong_a_wait_for_ever(world: World)
     assert world.tick / 10 == 15, "the first restart, at 2 s, one boot, and the clock"
 
 
-def test_the_progress_says_who_acts(world: World) -> None:
-    world.acts = {"a": (0, 3), "b": (1, FOREVER)}
+def test_the_progress_says_who_works(world: World) -> None:
+    world.work_spans = {"a": (0, 3), "b": (1, FOREVER)}
     world.until(2)
-    assert world.monitor.view().acting == ("b", "a")
+    assert world.monitor.view().working == ("b", "a")
     assert world.monitor.describe(HOSTS) == "s leads, a acts, b acts, c runs, and does not act"
     world.until(3)
     world.report("a", "stopped", how="exit", code=1)
-    world.monitor.saw_act("a")  # a line that came late
+    world.monitor.saw_work("a")  # a line that came late
     world.until(4)
     assert world.progress.lines == [
         "s serves as the store", "a acts", "b acts", "a and b both act", "a exited with code 1", "only b acts",
     ]  # fmt: skip
-    assert (world.monitor.acting(), world.monitor.absent()) == (("b",), {"a"})
+    assert (world.monitor.working(), world.monitor.absent()) == (("b",), {"a"})
 
 
 def test_the_progress_does_not_call_the_store_a_leader(world: World) -> None:
@@ -272,51 +274,51 @@ def test_the_progress_does_not_call_the_store_a_leader(world: World) -> None:
 
 
 def test_a_prompt_handover_is_no_overlap(world: World) -> None:
-    world.acts = {"a": (0, 1), "b": (1.2, FOREVER)}
+    world.work_spans = {"a": (0, 1), "b": (1.2, FOREVER)}
     world.until(4)
     assert world.progress.lines[1:] == ["a acts", "b acts"]
     assert world.monitor.view().waiting == ("c", "a")
 
 
-@pytest.mark.parametrize(("paused", "acting"), [(True, ("b", "a")), (False, ("a", "b"))])
+@pytest.mark.parametrize(("paused", "working"), [(True, ("b", "a")), (False, ("a", "b"))])
 def test_a_candidate_that_only_resumes_has_not_won_the_lease(
-    world: World, paused: bool, acting: tuple[str, ...]
+    world: World, paused: bool, working: tuple[str, ...]
 ) -> None:
     world.monitor.set_paused("f1", ["a"] if paused else [])
-    world.acts = {"a": (6, FOREVER), "b": (4, FOREVER)}
+    world.work_spans = {"a": (6, FOREVER), "b": (4, FOREVER)}
     world.until(7)
-    assert world.monitor.acting() == acting
+    assert world.monitor.working() == working
 
 
-def test_a_slow_candidate_acts_between_its_lines(world: World) -> None:
-    world.acts = {}
+def test_a_slow_candidate_works_between_its_lines(world: World) -> None:
+    world.work_spans = {}
     for at_s in (2, 7, 12, 17):
         world.until(at_s)
-        world.monitor.saw_act("b")
+        world.monitor.saw_work("b")
     world.until(22)
-    assert world.monitor.acting() == ("b",)
+    assert world.monitor.working() == ("b",)
     world.until(33)
-    assert world.monitor.acting() == ()
+    assert world.monitor.working() == ()
 
 
-def test_the_cluster_has_converged_when_the_store_serves_and_somebody_acts(world: World) -> None:
+def test_the_cluster_has_converged_when_the_store_serves_and_somebody_works(world: World) -> None:
     monitor = world.monitor
     assert (monitor.converged(HOSTS), monitor.has_leader(HOSTS), monitor.silent(HOSTS)) == (True, True, [])
     world.report("s", "started")
     assert (monitor.converged(HOSTS), monitor.converged(CANDIDATES)) == (False, True)
     world.serve()
-    world.acts = {}
+    world.work_spans = {}
     world.until(2)
     assert (monitor.converged(HOSTS), monitor.has_leader(HOSTS), monitor.converged(["s"])) == (False, False, True)
 
 
 @pytest.mark.parametrize(("says_so", "outcome"), [(True, "converged"), (False, "bound")])
 def test_an_ignored_candidate_may_win_the_lease_back(world: World, says_so: bool, outcome: str) -> None:
-    world.acts["b"] = (0, FOREVER)
+    world.work_spans["b"] = (0, FOREVER)
     world.until(1)
     assert world.wait()[0] == "bound"
-    world.start("kill", "acting")
-    del world.acts["b"]
+    world.start("kill", "working")
+    del world.work_spans["b"]
     world.report("b", "stopped")
     if says_so:
         world.report("a", "lead")
@@ -337,17 +339,17 @@ def test_only_the_next_fault_waits_for_a_candidate_that_is_not_ready(
     for answer in answers:
         world.report("b", "ready", ready=answer)
     assert world.wait() == ("converged", end_s)
-    assert ("`ready` still fails on b; going on" in world.progress.lines) is (end_s == LEASE.takeover_s)
+    assert ("`ready` still fails on b; going on" in world.progress.lines) is (end_s == LEASE.failover_deadline_s)
 
 
 @pytest.mark.parametrize(("new_begins_s", "late_s"), [(2.5, []), (7, [4, 7]), (FOREVER, [4, 9])])
-def test_a_fast_run_is_late_from_its_fast_bound_until_a_takeover_or_the_users_own_bound(
+def test_a_fast_run_is_late_from_its_fast_deadline_until_a_failover_or_the_users_own_deadline(
     tmp_path: Path, new_begins_s: float, late_s: list[int]
 ) -> None:
     fast = {"convergence_s": 6, "stepping_down_s": 6, "takeover_s": 3}
     with contextlib.closing(World(tmp_path / "history.jsonl", fast_bounds=fast)) as world:
-        world.acts = {"a": (0, 1), "b": (new_begins_s, FOREVER)}
-        world.start("partition", "acting")
+        world.work_spans = {"a": (0, 1), "b": (new_begins_s, FOREVER)}
+        world.start("partition", "working")
         times_s = []
         for tick in range(1, 200):
             world.until(tick / 10)

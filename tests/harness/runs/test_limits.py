@@ -45,7 +45,7 @@ ports = [7001]
 detect_s = 0.1
 patterns.leads = 'leader is {{id}} in epoch (?P<epoch>\d+)'
 patterns.follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
-claims.unique-leader = "always"
+guarantees.unique-leader = "always"
 """
 KILLS = Schedule(
     seed=1,

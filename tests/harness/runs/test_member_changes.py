@@ -61,7 +61,7 @@ class Servers:
         self.respond: Callable[[MemberChange], None] = self.apply
         self.lists: Callable[[str], Members] = lambda _: self.config.members
         spec = SimpleNamespace(membership=Reconfiguration(lambda server: self.lists(server.host), self.ask, **rules))
-        profile = SimpleNamespace(timing=Timing(detect_s=0.01, boot_bound_s=deadline_s))
+        profile = SimpleNamespace(timing=Timing(detect_s=0.01, boot_deadline_s=deadline_s))
         system = SimpleNamespace(profile=lambda: profile, server=lambda _: spec)
         self.changes = MemberChanges(cast(Any, system), HOSTS, cast(Any, self), self.monitor)
         for host in HOSTS[:3]:
@@ -105,7 +105,10 @@ class Servers:
 
     def run(self, *faults: Fault) -> list[str]:
         """The outcomes of the steps and of the faults' starts, in order."""
-        schedule, addresses = Schedule.storm_only(faults, servers=3, end_s=0.01), dict.fromkeys(HOSTS, ("127.0.0.1",))
+        schedule, addresses = (
+            Schedule.fault_phase_only(faults, servers=3, end_s=0.01),
+            dict.fromkeys(HOSTS, ("127.0.0.1",)),
+        )
         driver = NemesisDriver(schedule, self.changes.send_all, addresses, self.recorder, self.monitor, self.progress)
         driver.run()
         self.changes.stop()
@@ -269,11 +272,11 @@ def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) ->
 )
 def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: Any, error: str) -> None:
     with contextlib.ExitStack() as resources, pytest.raises(UsageError, match=error):  # noqa: PT012 - either may raise
-        plan, _ = plan_of(options | {"schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
+        plan, _ = plan_of(options | {"schedule": [{"type": "add-member", **change}]}, resources, dry_run=True)
         dry_run(plan)
 
 
-@pytest.mark.parametrize("options", [{"schedule": [{"kind": "remove-member"}]}, {"spares": 1}])
+@pytest.mark.parametrize("options", [{"schedule": [{"type": "remove-member"}]}, {"spares": 1}])
 def test_the_members_of_an_attached_cluster_never_change(options: Any, tmp_path: Path) -> None:
     path = tmp_path / "plan.toml"
     path.write_text('system = "etcd"\nattach.unit = "etcd.service"\nhosts.names = ["a", "b", "c", "d"]\n')
@@ -290,9 +293,9 @@ def test_the_simulator_refuses_a_change_once_and_not_for_each_seed(tmp_path: Pat
 @pytest.mark.system
 def test_etcd_replaces_its_leader(tmp_path: Path) -> None:
     schedule = tmp_path / "replace.toml"
-    schedule.write_text('fault = [{ kind = "replace-member", targets = "leader" }]')
+    schedule.write_text('fault = [{ type = "replace-member", targets = "leader" }]')
     arguments = ("--system", "etcd", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
-    lab_runs.assert_valid_unless_starved(lab_runs.onethrone("run", *arguments), tmp_path)
+    lab_runs.assert_passed_unless_starved(lab_runs.onethrone("run", *arguments), tmp_path)
     ops = read(lab_runs.latest_run(tmp_path))
     steps = [op.value["action"] for op in ops if (op.f, op.type) == ("reconfigure", "ok")]
     assert steps == ["remove", "add-learner", "promote"]

@@ -28,7 +28,7 @@ leads = '^leader in term (?P<epoch>\\d+)'
 follows = '^following (?P<leader>\\w+) in term (?P<epoch>\\d+)'
 no_leader = '^no leader'
 
-[claims]
+[guarantees]
 convergence = "8s"
 {more}
 """
@@ -98,7 +98,7 @@ def run(folder: Path, *, code: str, more: str = "") -> subprocess.CompletedProce
     (folder / "server.py").write_text(SERVER.format(code=code))
     (folder / "client.py").write_text(CLIENT)
     (folder / "toy.toml").write_text(SYSTEM.format(more=more))
-    (folder / "pause.toml").write_text('fault = [{ kind = "pause", targets = "n2", at = "1s", for = "2s" }]')
+    (folder / "pause.toml").write_text('fault = [{ type = "pause", targets = "n2", at = "1s", for = "2s" }]')
     (folder / "plan.toml").write_text("[time]\ncollect_s = 10")  # the toy's client never gets its final read
     options = ("--hosts", "lab:3", "--schedule", folder / "pause.toml", "--results", folder)
     return onethrone("run", "--system", folder / "toy.toml", "--plan", folder / "plan.toml", *options)

@@ -21,7 +21,7 @@ from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.packages.program_cache import UnavailableProgram
-from tests.support.lab_runs import assert_valid_unless_starved, doubts, latest_run, on_host, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, on_host, onethrone, uncertain_reasons
 from tests.support.programs import CORRECT, TOY, USURPER, write_toy
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 STORE = f"{STATE_DIRECTORY}/programs"
 KILL_FOLLOWERS = """{"schema": 3, "seed": 1, "servers": 3, "duration_s": 0.5, "calm_s": 0.1, "majority_at_s": 0.3,
 "everyone_at_s": 0.4, "until": "converged",
-"faults": [{"id": "f1", "kind": "kill", "at_s": 0.1, "for_s": 0.1, "targets": "followers"}]}"""
+"faults": [{"id": "f1", "type": "kill", "at_s": 0.1, "for_s": 0.1, "targets": "followers"}]}"""
 FOREIGN_ELF = b"\x7fELF\x02\x01".ljust(18, b"\0") + (b"\xb7\0" if platform.machine() == "x86_64" else b"\x3e\0")
 
 
@@ -126,16 +126,16 @@ def test_uploaded_releases_are_mixed_recorded_and_bisected(tmp_path: Path) -> No
 
     write_toy(tmp_path, {"1.2": CORRECT + "# fixed\n"})
     result = onethrone("run", "--schedule", run, *results)
-    assert_valid_unless_starved(result, tmp_path / "results")
+    assert_passed_unless_starved(result, tmp_path / "results")
     assert result.stderr.count("thingd is not the build that the original run had") == 1
 
     result = onethrone("bisect", run, "--system", path, "--versions", "1.1,1.3", "--runs", "1", "--json", *results)
     bisection = json.loads(result.stdout)
     (rerun,) = (tmp_path / "results").glob("bisect/2*/runs/1.1/2*/")
     verdict = check(rerun)
-    assert not doubts(verdict)
+    assert not uncertain_reasons(verdict)
     assert [release["state"] for release in bisection["releases"]] == [
-        "unknown" if verdict.unknown else "good",
+        "unknown" if verdict.inconclusive else "good",
         "unknown",
     ]
     assert "thingd was built for" in bisection["releases"][1]["skipped"]

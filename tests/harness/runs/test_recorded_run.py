@@ -23,8 +23,8 @@ def test_what_a_test_did_is_repeated_on_hosts_and_in_the_simulator(tmp_path: Pat
                 pass
     folder = cluster.result.folder
     assert 'id="your-notes"' in (folder / "report.html").read_text(encoding="utf-8")
-    cut, kill = schedules.load(folder / "schedule.json").faults
-    assert (cut.after, kill.after, kill.targets) == ("converged", "converged", "@f1")
+    partition, kill = schedules.load(folder / "schedule.json").faults
+    assert (partition.after, kill.after, kill.targets) == ("converged", "converged", "@f1")
     run = onethrone.run(schedule=folder, results=tmp_path, name="mine")
     assert run.folder.parent == tmp_path / "mine"
     assert run.command == f"onethrone run --schedule {run.folder}"

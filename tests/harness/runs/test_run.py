@@ -49,7 +49,7 @@ def minute(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return latest_run(results)
 
 
-def test_a_minute_of_chaos_holds_a_dozen_verified_faults_of_four_kinds_and_five_epochs(minute: Path) -> None:
+def test_a_minute_of_chaos_holds_a_dozen_verified_faults_of_four_fault_types_and_five_epochs(minute: Path) -> None:
     verified = [op for op in faults(minute / "history.jsonl", "ok") if op.value["evidence"]]
     assert len(verified) >= 12
     assert len({op.f for op in verified}) >= 4
@@ -77,7 +77,7 @@ def test_a_minute_holds_faults_until_the_cluster_has_answered_and_records_their_
     assert -0.2 < statistics.median(errors_s) < ANSWER_WAIT_S + 0.2
 
 
-def test_a_run_leaves_everything_that_its_folder_promises(minute: Path) -> None:
+def test_a_run_leaves_everything_that_its_folder_guarantees(minute: Path) -> None:
     for name in ("plan.toml", "schedule.json", "history.jsonl", "results.json", "report.html", "controller.log"):
         assert (minute / name).stat().st_size > 0, name
     for host in ("n1", "n2", "n3", "n4", "n5"):
@@ -123,11 +123,11 @@ def test_a_leader_that_never_steps_down_is_found(tmp_path: Path) -> None:
     """
     plan = tmp_path / "plan.toml"
     plan.write_text("[hosts]\nmake = 'lab:3'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n[time]\ncollect_s = 20\n")
-    options = ("--plan", plan, "--schedule", SCHEDULES / "held-cut.json", "--results", tmp_path, "--json")
+    options = ("--plan", plan, "--schedule", SCHEDULES / "held-partition.json", "--results", tmp_path, "--json")
     finished = onethrone("run", "--bug", "never-steps-down", *options)
     assert finished.returncode == 1, finished.stdout + finished.stderr
     assert json.loads(finished.stdout)["valid"] is False
-    assert "stepping-down" in check(latest_run(tmp_path)).broken
+    assert "stepping-down" in check(latest_run(tmp_path)).violated
 
 
 # ---- the controller dies -------------------------------------------------------------------------------------------
@@ -141,7 +141,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 
 @pytest.mark.slow
-def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_what_it_saw(
+def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_checks_what_it_saw(
     lab: Lab, tmp_path: Path
 ) -> None:
     controller = start_run_with_faults(lab, tmp_path / "results", 30.0)
@@ -201,9 +201,9 @@ def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: P
 def test_no_thread_descriptor_or_process_is_added_per_fault(lab: Lab, tmp_path: Path) -> None:
     """Counted from outside while a run goes on: after its first faults, and after many more."""
     many = [
-        {"id": f"f{n}", "kind": kind, "at_s": 1.0 + 0.5 * n, "for_s": 0.3, "targets": "random"}
-        | ({"shape": "isolate"} if kind == "partition" else {})
-        for n, kind in enumerate(["partition", "pause", "kill"] * 12, 1)
+        {"id": f"f{n}", "type": fault_type, "at_s": 1.0 + 0.5 * n, "for_s": 0.3, "targets": "random"}
+        | ({"shape": "isolate"} if fault_type == "partition" else {})
+        for n, fault_type in enumerate(["partition", "pause", "kill"] * 12, 1)
     ]
     schedule = {"schema": 2, "seed": 1, "servers": 3, "duration_s": 22.0, "calm_s": 1.0, "majority_at_s": 20.0,
                 "everyone_at_s": 21.0, "faults": many}  # fmt: skip

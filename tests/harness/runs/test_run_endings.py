@@ -17,10 +17,10 @@ from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.runs import run as runs
-from tests.checker.story import Story, good
-from tests.support.outputs import VALID, assert_pages_show, command, facts
+from tests.checker.history_builder import HistoryBuilder, good
+from tests.support.outputs import HEADLINE_BY_WORD, VALID_BY_WORD, assert_pages_show, command, facts
 
-Change = Callable[[Story], object]
+Change = Callable[[HistoryBuilder], object]
 RUN = ("run", "--hosts", "lab:3", "--seed", "1", "--quiet", "--results")
 
 
@@ -35,27 +35,27 @@ class Ending(NamedTuple):
 
 
 def stated(**fields: Any) -> Change:
-    return lambda story: story.ops[0].value.update(fields)
+    return lambda builder: builder.ops[0].value.update(fields)
 
 
 def ended(**fields: Any) -> Change:
-    return lambda story: story.ops[-1].value.update(fields)
+    return lambda builder: builder.ops[-1].value.update(fields)
 
 
 def without(*fs: str) -> Change:
-    def change(story: Story) -> None:
-        story.entries = [entry for entry in story.entries if entry[2].f not in fs]
+    def change(builder: HistoryBuilder) -> None:
+        builder.entries = [entry for entry in builder.entries if entry[2].f not in fs]
 
     return change
 
 
-def two_leaders(story: Story) -> None:
-    story.lead("n1", epoch=1, at=1.4)
+def two_leaders(builder: HistoryBuilder) -> None:
+    builder.lead("n1", epoch=1, at=1.4)
 
 
-def no_leader(story: Story) -> None:
-    story.entries = Story(3).entries
-    story.end(at=1.0)
+def no_leader(builder: HistoryBuilder) -> None:
+    builder.entries = HistoryBuilder(3).entries
+    builder.end(at=1.0)
 
 
 FAILED, CTRL_C = HarnessError("no host is left"), KeyboardInterrupt("interrupted by SIGINT")
@@ -63,29 +63,29 @@ EARLY, PLANTED = ended(complete=False, reason="it was stopped"), stated(bug="hal
 LOSSY = {host: {"sent": 10, "received": 9} for host in ("n1", "n2", "n3")}
 
 ENDINGS = {
-    "valid": Ending([], "valid", 0, "had one leader"),
-    "invalid": Ending([two_leaders], "invalid", 1, "unique-leader"),
-    "no leader": Ending([no_leader], "unknown", 2, "no leader was ever established"),
-    "no fault": Ending([without("kill", "partition", "stopped")], "unknown", 2, "no fault was verified"),
-    "no write": Ending([without("create", "read-all")], "unknown", 2, "acknowledged"),
-    "no final read": Ending([without("read-all")], "unknown", 2, "durability"),
-    "no acts": Ending([lambda story: story.drop("phase", at=5.0)], "unknown", 2, "convergence"),
+    "passed": Ending([], "passed", 0, "had one leader"),
+    "failed": Ending([two_leaders], "failed", 1, "unique-leader"),
+    "no leader": Ending([no_leader], "inconclusive", 2, "no leader was ever established"),
+    "no fault": Ending([without("kill", "partition", "stopped")], "inconclusive", 2, "no fault was verified"),
+    "no write": Ending([without("create", "read-all")], "inconclusive", 2, "acknowledged"),
+    "no final read": Ending([without("read-all")], "inconclusive", 2, "durability"),
+    "no recovery phase": Ending([lambda builder: builder.drop("phase", at=5.0)], "inconclusive", 2, "convergence"),
     "nothing is judged": Ending(
-        [stated(unjudged=list(catalog.promises_of(AMONG_SERVERS)))], "unknown", 2, "no promise is judged"
+        [stated(unjudged=list(catalog.guarantees_of(AMONG_SERVERS)))], "inconclusive", 2, "no promise is judged"
     ),
-    "events are missing": Ending([ended(streams=LOSSY)], "unknown", 2, "10 events and 9 arrived"),
-    "events are not counted": Ending([ended(streams={})], "unknown", 2, "how many events"),
-    "hindered": Ending([ended(hindered={"n1": "n1 cannot reach n2"})], "unknown", 2, "n1 cannot reach n2"),
-    "incomplete": Ending([EARLY], "unknown", 2, "ended early"),
-    "cut off": Ending([without("end")], "unknown", 255, "cut off", FAILED),
-    "failed": Ending([EARLY], "unknown", 255, "ended early", FAILED),
-    "failed after a violation": Ending([two_leaders, EARLY], "invalid", 1, "unique-leader", FAILED),
-    "failed after the last op": Ending([], "unknown", 255, "no host is left", FAILED),
-    "interrupted": Ending([EARLY], "unknown", 255, "ended early", CTRL_C),
-    "interrupted after a violation": Ending([two_leaders, EARLY], "invalid", 1, "unique-leader", CTRL_C),
-    "interrupted after the last op": Ending([], "unknown", 255, "SIGINT", CTRL_C),
-    "planted bug found": Ending([PLANTED, two_leaders], "invalid", 1, "unique-leader"),
-    "planted bug not found": Ending([PLANTED], "valid", 0, "had one leader"),
+    "events are missing": Ending([ended(streams=LOSSY)], "inconclusive", 2, "10 events and 9 arrived"),
+    "events are not counted": Ending([ended(streams={})], "inconclusive", 2, "how many events"),
+    "hindered": Ending([ended(hindered={"n1": "n1 cannot reach n2"})], "inconclusive", 2, "n1 cannot reach n2"),
+    "incomplete": Ending([EARLY], "inconclusive", 2, "ended early"),
+    "cut off": Ending([without("end")], "inconclusive", 255, "cut off", FAILED),
+    "the harness failed": Ending([EARLY], "inconclusive", 255, "ended early", FAILED),
+    "failed after a violation": Ending([two_leaders, EARLY], "failed", 1, "unique-leader", FAILED),
+    "failed after the last op": Ending([], "inconclusive", 255, "no host is left", FAILED),
+    "interrupted": Ending([EARLY], "inconclusive", 255, "ended early", CTRL_C),
+    "interrupted after a violation": Ending([two_leaders, EARLY], "failed", 1, "unique-leader", CTRL_C),
+    "interrupted after the last op": Ending([], "inconclusive", 255, "SIGINT", CTRL_C),
+    "planted bug found": Ending([PLANTED, two_leaders], "failed", 1, "unique-leader"),
+    "planted bug not found": Ending([PLANTED], "passed", 0, "had one leader"),
 }
 
 
@@ -94,10 +94,10 @@ def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: 
 
     def execute_run(run: runs._Run, _: object) -> None:
         if changes is not None:
-            story = good()
+            builder = good()
             for change in changes:
-                change(story)
-            story.write(run.folder.history)
+                change(builder)
+            builder.write(run.folder.history)
             run.folder.begin()
         if error:
             raise error
@@ -114,10 +114,10 @@ def test_every_output_of_a_run_gives_the_same_verdict(
     code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     folder = (tmp_path / "latest").resolve()
     results = json.loads((folder / "results.json").read_bytes())
-    assert (code, results["valid"]) == (ending.code, VALID[ending.word])
+    assert (code, results["valid"]) == (ending.code, VALID_BY_WORD[ending.word])
     *failure, sentence, report = out.splitlines()
     assert (sentence, report) == (results["summary"], str(folder / "report.html"))
-    assert sentence.startswith(f"{ending.word.capitalize()}: ")
+    assert sentence.startswith(f"{HEADLINE_BY_WORD[ending.word]}: ")
     assert ending.says in sentence
     lines: dict[object, list[str]] = {
         None: [],
@@ -131,7 +131,7 @@ def test_every_output_of_a_run_gives_the_same_verdict(
 
     code, out, _ = command(capsys, *RUN, tmp_path, "--quiet")
     assert (code, out.splitlines()[: len(failure)]) == (ending.code, failure)
-    assert out.splitlines()[len(failure)].startswith(f"{ending.word.capitalize()}: ")
+    assert out.splitlines()[len(failure)].startswith(f"{HEADLINE_BY_WORD[ending.word]}: ")
 
     code, out, _ = command(capsys, *RUN, tmp_path, "--json")
     printed = json.loads(out)
@@ -154,7 +154,9 @@ def test_no_output_gives_a_verdict_if_nothing_ran(
     assert {file.name for file in tmp_path.rglob("*") if file.is_file()} <= {"plan.toml", "controller.log"}
 
 
-@pytest.mark.parametrize("changes", [[], [two_leaders], [ended(complete=False)]], ids=["valid", "invalid", "unknown"])
+@pytest.mark.parametrize(
+    "changes", [[], [two_leaders], [ended(complete=False)]], ids=["passed", "failed", "inconclusive"]
+)
 def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_tested(
     changes: list[Change], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -170,19 +172,19 @@ def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_teste
         assert words in first_screen
 
 
-CLAIMS = {"unique-leader": "one leader each", "convergence": "within the bound", "durability": "was lost"}
+CLAUSES = {"unique-leader": "one leader each", "convergence": "within the bound", "durability": "was lost"}
 
 
-@pytest.mark.parametrize("unjudged", CLAIMS)
-def test_a_summary_does_not_claim_what_was_not_judged(
-    unjudged: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("unchecked", CLAUSES)
+def test_a_summary_does_not_claim_what_was_not_checked(
+    unchecked: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    forge(monkeypatch, [stated(unjudged=[unjudged])])
+    forge(monkeypatch, [stated(unjudged=[unchecked])])
     brief = command(capsys, *RUN, tmp_path)[1]
-    gap = {"unique-leader": "two leaders", "convergence": "a failover", "durability": "lost writes"}[unjudged]
+    gap = {"unique-leader": "two leaders", "convergence": "a failover", "durability": "lost writes"}[unchecked]
     assert f"Not tested  {gap}: " in brief
-    assert ("none lost" in brief) is (unjudged != "durability")
+    assert ("none lost" in brief) is (unchecked != "durability")
     code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     assert code == 0
-    assert [promise for promise, claim in CLAIMS.items() if claim not in out] == [unjudged]
-    assert unjudged in out.partition("Not supported here: ")[2].partition(".")[0]
+    assert [guarantee for guarantee, clause in CLAUSES.items() if clause not in out] == [unchecked]
+    assert unchecked in out.partition("Not supported here: ")[2].partition(".")[0]

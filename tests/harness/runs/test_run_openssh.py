@@ -17,7 +17,7 @@ from tests.support.processes import ONETHRONE
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 HOSTS = ["n1", "n2", "n3"]
-SCHEDULE = str(SCHEDULES / "held-cut.json")
+SCHEDULE = str(SCHEDULES / "held-partition.json")
 
 
 def masters(directory: str) -> list[str]:

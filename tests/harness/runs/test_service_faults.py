@@ -14,7 +14,7 @@ from onethrone.checker.history import read
 from onethrone.harness.runs.servers.store_leader import StoreLeader
 from onethrone.nemesis.targets import ClusterView, pick
 from tests.support import images
-from tests.support.lab_runs import assert_valid_unless_starved, doubts, faults, latest_run, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, faults, latest_run, onethrone, uncertain_reasons
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 
@@ -24,9 +24,9 @@ TOY = ROOT / "tests/toys/primary.toml"
 @pytest.mark.parametrize(
     ("fault", "problem"),
     [
-        ({"kind": "kill", "targets": "lock4"}, "a target may also be a name: lock1, lock2, lock3, proxy"),
-        ({"kind": "new-address", "targets": "proxy"}, "can only hit a server, not a service"),
-        ({"kind": "kill", "targets": "leader", "when": {"event": "elected", "server": "voter"}}, "only servers report"),
+        ({"type": "kill", "targets": "lock4"}, "a target may also be a name: lock1, lock2, lock3, proxy"),
+        ({"type": "new-address", "targets": "proxy"}, "can only hit a server, not a service"),
+        ({"type": "kill", "targets": "leader", "when": {"event": "elected", "server": "voter"}}, "only servers report"),
     ],
 )
 def test_what_no_service_can_have_is_refused(
@@ -46,7 +46,7 @@ def test_a_store_has_a_leader_and_sentinels_have_none(
     system: str, problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (schedule := tmp_path / "schedule.toml").write_text(
-        'fault = [{ kind = "kill", targets = "store-leader", for = "1s" }]'
+        'fault = [{ type = "kill", targets = "store-leader", for = "1s" }]'
     )
     code, _, errors = command(
         capsys, "run", "--system", system, "--hosts", "lab:2", "--schedule", schedule, "--dry-run"
@@ -55,7 +55,10 @@ def test_a_store_has_a_leader_and_sentinels_have_none(
 
 
 def test_the_stores_leader_is_the_last_one_to_log_that_it_leads() -> None:
-    store, view = StoreLeader(["e1", "e2"]), ClusterView(("n1",), "n1", services=("e1", "e2"), deciders=("e1", "e2"))
+    store, view = (
+        StoreLeader(["e1", "e2"]),
+        ClusterView(("n1",), "n1", services=("e1", "e2"), coordinators=("e1", "e2")),
+    )
     for host, change, leader in [
         ("e1", "a1a1a1a1a1a1a1a1 became leader at term 2", "e1"),
         ("e2", "b2b2b2b2b2b2b2b2 became follower at term 2", "e1"),
@@ -63,7 +66,7 @@ def test_the_stores_leader_is_the_last_one_to_log_that_it_leads() -> None:
         ("e1", "a1a1a1a1a1a1a1a1 became follower at term 3", "e2"),
     ]:
         store.feed(host, f"raft2031/03/04 10:00:00 INFO: {change}")
-        chosen = pick("store-leader", replace(view, leading_decider=store.leader), random.Random(0))
+        chosen = pick("store-leader", replace(view, leading_coordinator=store.leader), random.Random(0))
         assert chosen == ((leader,), "store-leader")
 
 
@@ -78,19 +81,19 @@ def test_a_test_hits_services_by_name_and_by_role(tmp_path: Path) -> None:
             cluster.wait_for_leader(other_than=pause.hosts)
         with cluster.stop("store"):
             pass
-    assert not doubts(cluster.result.verdict)
+    assert not uncertain_reasons(cluster.result.verdict)
     assert [len(op.value["targets"]) for op in faults(cluster.folder, "ok")] == [2, 1, 1, 3]
     assert not [op for op in read(cluster.folder) if op.f == "service-exited"]
 
 
 SCHEDULE = """
 fault = [
-  { kind = "pause", targets = "leader", process = "primary_agent", until = "converged" },
-  { kind = "kill", targets = "leader", process = "primary_agent", until = "converged" },
-  { kind = "kill", targets = "store", for = "5s" },
-  { kind = "stop", targets = "lock1", for = "1s" },
-  { kind = "clock", targets = "lock2", change = "jump", offset_ms = 100, for = "1s" },
-  { kind = "disk-slow", targets = "lock3", delay_ms = 100, for = "1s" },
+  { type = "pause", targets = "leader", process = "primary_agent", until = "converged" },
+  { type = "kill", targets = "leader", process = "primary_agent", until = "converged" },
+  { type = "kill", targets = "store", for = "5s" },
+  { type = "stop", targets = "lock1", for = "1s" },
+  { type = "clock", targets = "lock2", change = "jump", offset_ms = 100, for = "1s" },
+  { type = "disk-slow", targets = "lock3", delay_ms = 100, for = "1s" },
 ]
 """
 
@@ -109,7 +112,7 @@ def test_faults_reach_process_1_and_services_that_have_a_restart_policy(tmp_path
     (tmp_path / "toy.toml").write_text(head + rest)
     (tmp_path / "faults.toml").write_text(SCHEDULE)
     options = ("--system", tmp_path / "toy.toml", "--schedule", tmp_path / "faults.toml", "--results", tmp_path)
-    assert_valid_unless_starved(onethrone("run", *options), tmp_path)
+    assert_passed_unless_starved(onethrone("run", *options), tmp_path)
     ops, started = list(read(latest_run(tmp_path))), faults(latest_run(tmp_path), "ok")
     assert [next(iter(op.value["effects"][0])) for op in started] == ["program", *["down"] * 3, "clock", "disk"]
     ended = next(

@@ -32,7 +32,7 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import NemesisScheduler
 from onethrone.nemesis.targets import ClusterView
 
-ADD, REMOVE = {"kind": "add-member"}, {"kind": "remove-member"}
+ADD, REMOVE = {"type": "add-member"}, {"type": "remove-member"}
 VIEW = ClusterView(("n1", "n2", "n4"), leader="n1", removed=("n3",), spares=("n5", "n6"))
 
 
@@ -86,7 +86,7 @@ def test_impossible_spares_are_refused(options: dict[str, Any], error: str, reso
 
 def test_a_spare_is_no_unknown_host_beside_another_mistake(tmp_path: Path) -> None:
     path = tmp_path / "schedule.toml"
-    path.write_text('fault = [{ kind = "add-member" }, { kind = "kill", targets = "n4, n5", for = "soon" }]')
+    path.write_text('fault = [{ type = "add-member" }, { type = "kill", targets = "n4, n5", for = "soon" }]')
     with pytest.raises(UsageError, match="no host 'n5'") as raised:
         written_schedule.load(path, ("n1", "n2", "n3"))
     assert "no host 'n4'" not in str(raised.value)
@@ -104,10 +104,10 @@ def test_a_command_gets_current_addresses_and_a_host_that_it_names_stays() -> No
     assert "n1 have the address of n3" in moves.send_all({"n3": {"do": "move", "fault": "f1"}}, 1.0)["n3"].error
 
 
-def test_a_drawn_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_exist(
+def test_a_generated_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_exist(
     resources: contextlib.ExitStack,
 ) -> None:
-    options = {"kinds": "replace-member,kill", "time_limit_s": 600}
+    options = {"faults": "replace-member,kill", "time_limit_s": 600}
     in_lab, on_own = (planned(resources, hosts=hosts, **options) for hosts in ("lab:3", "a,b,c,d"))
     assert dry_run(in_lab).schedule.spares == in_lab.hosts.spares
     assert "n4:" in dry_run(in_lab, verbose=True).text.partition("is a spare")[0]
@@ -175,7 +175,7 @@ def test_no_server_that_joins_can_bridge_a_partition(shape: str, targets: str) -
 
 
 @pytest.mark.parametrize("shape", ["link", "bridge", "majorities-ring"])
-def test_a_partial_cut_is_among_the_members(shape: str) -> None:
+def test_a_partial_partition_is_among_the_members(shape: str) -> None:
     faults = [resolve(Fault("f1", "partition", 0.0, 1.0, "", shape), VIEW, seed) for seed in range(10)]
     assert {host for fault in faults for host in fault.hosts} == set(VIEW.servers)
 
@@ -186,7 +186,7 @@ def test_only_members_count_against_max_down() -> None:
         Fault("f2", "kill", 1.0, 1.0, "removed"),
         Fault("f3", "kill", 2.0, 1.0, "follower"),
     )
-    schedule, limits = Schedule.storm_only(faults, servers=3, end_s=5.0), Limits(max_down=1)
+    schedule, limits = Schedule.fault_phase_only(faults, servers=3, end_s=5.0), Limits(max_down=1)
     assert list(within(schedule, limits, VIEW.servers, spares=VIEW.spares)[1]) == ["f3"]
     scheduler = NemesisScheduler(schedule, limits)
     starts = [scheduler.on_due(entry, VIEW)[-1] for entry in scheduler.timeline() if entry.step == "start"]
@@ -198,12 +198,12 @@ def test_only_members_count_against_max_down() -> None:
 @pytest.mark.timeout(600)
 def test_faults_outlast_a_server_and_reach_a_spare_and_an_unused_spare_runs_nothing(tmp_path: Path) -> None:
     schedule: list[dict[str, Any]] = [
-        {"kind": "disk-slow", "delay_ms": 20, "targets": "n2", "at": 1, "for": 12},
-        {"kind": "clock", "change": "jump", "offset_ms": 50, "targets": "n2, spare", "at": 1, "for": 12},
-        {"kind": "replace-member", "targets": "n2", "onto": "same", "at": 5},
-        {"kind": "partition", "targets": "spare", "for": 3},
-        {"kind": "replace-member", "targets": "n1", "with": "f4"},
-        {"kind": "kill", "targets": "all", "for": 1},
+        {"type": "disk-slow", "delay_ms": 20, "targets": "n2", "at": 1, "for": 12},
+        {"type": "clock", "change": "jump", "offset_ms": 50, "targets": "n2, spare", "at": 1, "for": 12},
+        {"type": "replace-member", "targets": "n2", "onto": "same", "at": 5},
+        {"type": "partition", "targets": "spare", "for": 3},
+        {"type": "replace-member", "targets": "n1", "with": "f4"},
+        {"type": "kill", "targets": "all", "for": 1},
     ]
     run = onethrone.run("etcd", hosts="lab:3", spares=2, schedule=schedule, results=tmp_path)
     assert run.valid is True, run.summary

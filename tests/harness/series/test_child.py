@@ -79,7 +79,7 @@ def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writ
         for at in range(0, len(text), 5):
             file.write(text[at : at + 5])
             timer.read(tmp_path / "history.jsonl")
-    assert [step.split()[0] for step in steps] == ["creating", "starting", "the", "collecting", "judging"]
+    assert [step.split()[0] for step in steps] == ["creating", "starting", "the", "collecting", "checking"]
 
 
 def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: Path) -> None:
@@ -94,7 +94,7 @@ def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: 
 
 
 @pytest.mark.parametrize("is_fast", [False, True])
-def test_the_schedule_of_a_fast_run_has_time_for_the_users_own_bounds(tmp_path: Path, is_fast: bool) -> None:
+def test_the_schedule_of_a_fast_run_has_time_for_the_users_own_deadlines(tmp_path: Path, is_fast: bool) -> None:
     allowed_s: list[float] = []
     timer = PhaseTimer(Plan(), DEADLINES, lambda seconds, _: allowed_s.append(seconds))
     run = {"ensemble": {}, "settings": {}, "bounds": {"convergence_s": 9000, "stepping_down_s": 1}}

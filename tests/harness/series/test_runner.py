@@ -15,17 +15,17 @@ from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results.folder import create
-from onethrone.harness.runs.elections.first_act import NoAct
+from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series import runner
 from onethrone.harness.series.child import alive
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.runner import JOURNAL, RUNNING, Request, Series
 from tests.support.campaigns import until
+from tests.support.generated_schedules import generate
 from tests.support.paths import HISTORIES
 from tests.support.processes import ONETHRONE
 from tests.support.series import run_in_this_process
-from tests.support.storms import draw
 
 PLAN = Plan(name="a", hosts=HostsPlan(make="lab:3"))
 
@@ -71,17 +71,21 @@ def test_an_error_leaves_no_run_behind_and_none_unrecorded(tmp_path: Path, monke
 @pytest.mark.slow
 def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_prints(tmp_path: Path) -> None:
     (tmp_path / "noisy.py").write_text("import os\nos.system('echo noise')\ndef quiet(ops): return ()\n")
-    plan = Plan(hosts=HostsPlan(names=("a", "b", "c")), promises=(f"{tmp_path}/noisy.py:quiet",))
+    plan = Plan(hosts=HostsPlan(names=("a", "b", "c")), guarantees=(f"{tmp_path}/noisy.py:quiet",))
     folder = tmp_path / "series"
     with series_in(folder) as series, pytest.raises(UsageError, match="which Onethrone did not make") as raised:
-        series.run(plan, draw(7, 3))
+        series.run(plan, generate(7, 3))
     assert "--yes-i-own-these-hosts" in raised.value.remedy
     assert os.listdir(folder) == [JOURNAL]
 
 
 @pytest.mark.parametrize(
     "error",
-    [NoAct("none\nacted", remedy="Print ACT."), UnusableHosts(["n1: full"]), HostError("n1", "gone", status=3)],
+    [
+        NoWorkReported("none\nacted", remedy="Print ACT."),
+        UnusableHosts(["n1: full"]),
+        HostError("n1", "gone", status=3),
+    ],
     ids=lambda error: type(error).__name__,
 )
 def test_an_error_keeps_its_class_and_fields(error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -24,11 +24,11 @@ EVIL = "<script>alert(1)<\\script><img src=x onerror=alert(2)>\"'&"
 Visit = Callable[..., Page]
 
 
-def put_run(results: Path, name: str, stamp: str, history: str, *, judged: bool = True) -> Path:
+def put_run(results: Path, name: str, stamp: str, history: str, *, has_verdict: bool = True) -> Path:
     folder = results / name / stamp
     folder.mkdir(parents=True)
     (folder / "history.jsonl").write_text((HISTORIES / f"{history}.jsonl").read_text())
-    if judged:
+    if has_verdict:
         verdict = check(folder)
         (folder / "results.json").write_text(verdict.to_json())
         write_report(folder, verdict, folder / "report.html", "onethrone run")
@@ -41,7 +41,7 @@ def results(tmp_path: Path) -> Path:
     folder = tmp_path / "results"
     put_run(folder, "nightly", "20261127T180000Z", "good-run")
     put_run(folder, "nightly", "20261127T190000Z", "bad-two-leaders-in-one-epoch")
-    put_run(folder, "nightly", "20261127T200000Z", "unknown-cut-off")
+    put_run(folder, "nightly", "20261127T200000Z", "inconclusive-cut-off")
     put_run(folder, "other", "20261127T170000Z", "good-late-reports")
     campaign = folder / "night" / "20261127T210000Z"
     campaign.mkdir(parents=True)
@@ -94,24 +94,24 @@ def names(page: Page) -> list[str]:
 
 def test_a_column_sorts_by_a_click_and_turns_around_by_another(visit: Visit) -> None:
     page = visit()
-    assert verdicts(page) == ["valid", "unknown", "invalid", "valid", "valid"]  # the newest first
+    assert verdicts(page) == ["passed", "inconclusive", "failed", "passed", "passed"]  # the newest first
     page.get_by_role("link", name="Verdict").click()
     expect(page.locator("th[aria-sort=ascending]")).to_contain_text("Verdict")
-    assert verdicts(page) == ["invalid", "unknown", "valid", "valid", "valid"]
+    assert verdicts(page) == ["failed", "inconclusive", "passed", "passed", "passed"]
     page.get_by_role("link", name="Verdict").click()
     expect(page.locator("th[aria-sort=descending]")).to_contain_text("Verdict")
-    assert verdicts(page) == ["valid", "valid", "valid", "unknown", "invalid"]
+    assert verdicts(page) == ["passed", "passed", "passed", "inconclusive", "failed"]
     page.go_back()
     expect(page.locator("th[aria-sort=ascending]")).to_contain_text("Verdict")
     page.reload()  # the address says it all
-    assert verdicts(page) == ["invalid", "unknown", "valid", "valid", "valid"]
+    assert verdicts(page) == ["failed", "inconclusive", "passed", "passed", "passed"]
 
 
 def test_filter_and_search_narrow_the_table_as_one_types(visit: Visit) -> None:
     page = visit()
-    page.get_by_label("verdict").select_option("valid")
+    page.get_by_label("verdict").select_option("passed")
     expect(page.locator("#count")).to_contain_text("3 of 5")
-    assert set(verdicts(page)) == {"valid"}
+    assert set(verdicts(page)) == {"passed"}
     page.get_by_label("Search").press_sequentially("other")
     expect(page.locator("#count")).to_contain_text("1 of 5")
     assert names(page) == ["other"]
@@ -130,9 +130,9 @@ def test_the_keyboard_alone_finds_a_run_and_opens_its_report(visit: Visit) -> No
     expect(page).to_have_url(re.compile("q=nightly"))  # a part of the word finds as many
     expect(page.locator("#count")).to_contain_text("3 of 5")
     page.keyboard.press("ArrowDown")
-    expect(page.locator("tr.here td.verdict")).to_contain_text("unknown")
+    expect(page.locator("tr.here td.verdict")).to_contain_text("inconclusive")
     page.keyboard.press("j")
-    expect(page.locator("tr.here td.verdict")).to_contain_text("invalid")
+    expect(page.locator("tr.here td.verdict")).to_contain_text("failed")
     page.keyboard.press("k")
     page.keyboard.press("j")
     page.keyboard.press("Enter")
@@ -166,13 +166,13 @@ def test_a_folder_shows_the_verdict_and_leads_to_report_and_files(visit: Visit) 
 
 def test_without_scripts_everything_is_there_too(visit: Visit) -> None:
     page = visit("/", java_script_enabled=False)
-    page.get_by_label("verdict").select_option("invalid")
+    page.get_by_label("verdict").select_option("failed")
     page.get_by_role("button", name="Show").click()
-    page.wait_for_url(re.compile("=invalid"))
-    assert verdicts(page) == ["invalid"]
+    page.wait_for_url(re.compile("=failed"))
+    assert verdicts(page) == ["failed"]
     page.get_by_role("link", name="Verdict").click()
     page.wait_for_url(re.compile("sort=verdict"))
-    assert verdicts(page) == ["invalid"]
+    assert verdicts(page) == ["failed"]
 
 
 def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(visit: Visit, results: Path) -> None:
@@ -202,18 +202,18 @@ def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(visit: Visit,
     (folder / "results.json").write_text(check(folder).to_json())
     expect(page.locator("#verdict")).to_contain_text("Two leaders in epoch")
     page.goto(page.url.split("/live")[0])
-    expect(page.locator("#runs tbody tr").first).to_contain_text("invalid")
+    expect(page.locator("#runs tbody tr").first).to_contain_text("failed")
 
 
 def test_a_new_run_appears_in_the_table_by_itself_and_the_chosen_row_stays_chosen(visit: Visit, results: Path) -> None:
     page = visit()
     page.keyboard.press("j")
     page.keyboard.press("j")
-    expect(page.locator("tr.here td.verdict")).to_contain_text("unknown")
+    expect(page.locator("tr.here td.verdict")).to_contain_text("inconclusive")
     put_run(results, "nightly", "20261128T100000Z", "good-run")
     expect(page.locator("#count")).to_contain_text("6 runs")
-    expect(page.locator("tr.here td.verdict")).to_contain_text("unknown")
-    expect(page.locator("#runs tbody td.verdict").first).to_have_text("valid", use_inner_text=True)
+    expect(page.locator("tr.here td.verdict")).to_contain_text("inconclusive")
+    expect(page.locator("#runs tbody td.verdict").first).to_have_text("passed", use_inner_text=True)
 
 
 def test_text_of_hosts_stays_text(visit: Visit, results: Path) -> None:
@@ -270,7 +270,7 @@ def test_it_is_usable_on_a_telephone_and_in_the_dark(visit: Visit, scheme: str) 
 
 
 def test_a_report_leads_to_its_servers_logs_which_stay_text(chromium: Browser, tmp_path: Path) -> None:
-    run = put_run(tmp_path, "nightly", "20261127T180000Z", "good-run", judged=False)
+    run = put_run(tmp_path, "nightly", "20261127T180000Z", "good-run", has_verdict=False)
     (run / "n1").mkdir()
     (run / "n1" / "server.log").write_text(f"2026-11-27 18:00:01,000 INFO started\n\0\0{EVIL}\n")
     (run / "results.json").write_text(check(run).to_json())

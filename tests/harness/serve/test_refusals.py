@@ -134,7 +134,7 @@ def test_garbage_ends_its_connection_and_nothing_else(
 # ---- bounds --------------------------------------------------------------------------------------------------------
 
 
-def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(
+def test_a_client_that_sends_a_byte_now_and_then_is_disconnected(
     server: ResultsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("onethrone.harness.serve.server.REQUEST_S", 1.0)
@@ -158,7 +158,7 @@ def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(
     assert get(server, "/").status == 200
 
 
-def test_a_client_that_takes_nothing_of_a_large_file_is_cut_off(
+def test_a_client_that_takes_nothing_of_a_large_file_is_disconnected(
     server: ResultsServer, results: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("onethrone.harness.serve.server.STALLED_S", 0.5)

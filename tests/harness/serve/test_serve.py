@@ -26,7 +26,7 @@ def test_the_table_has_a_row_for_each_run_with_its_verdict_and_first_violation(s
     answer = get(server, "/")
     assert answer.status == 200
     rows = re.findall(r'<tr class="(\w[\w-]*)">', answer.body)
-    assert rows == ["invalid", "valid"]  # the newest first
+    assert rows == ["failed", "passed"]  # the newest first
     assert "epoch 2 has two established leaders" in answer.body
 
 
@@ -56,13 +56,13 @@ def test_sort_filter_and_search_are_in_the_address(server: ResultsServer) -> Non
     def order(query: str) -> list[str]:
         return re.findall(r'<tr class="(\w+)">', get(server, query).body)
 
-    assert order("/?sort=when&order=up") == ["valid", "invalid"]
-    assert order("/?sort=verdict") == ["invalid", "valid"]
-    assert order("/?verdict=valid") == ["valid"]
-    assert order("/?q=TWO+established") == ["invalid"]
-    assert order("/?q=20261127T18") == ["valid"]
+    assert order("/?sort=when&order=up") == ["passed", "failed"]
+    assert order("/?sort=verdict") == ["failed", "passed"]
+    assert order("/?verdict=passed") == ["passed"]
+    assert order("/?q=TWO+established") == ["failed"]
+    assert order("/?q=20261127T18") == ["passed"]
     assert order("/?q=nowhere") == []
-    assert order("/?sort=nonsense&page=99999999999&page=x&order=%00") == ["invalid", "valid"]
+    assert order("/?sort=nonsense&page=99999999999&page=x&order=%00") == ["failed", "passed"]
 
 
 def test_seed_and_a_number_finds_the_runs_of_just_that_seed(server: ResultsServer, results: Path) -> None:
@@ -74,8 +74,8 @@ def test_seed_and_a_number_finds_the_runs_of_just_that_seed(server: ResultsServe
         return sorted(set(re.findall(r"/r/seeds/(\w+)", get(server, f"/?q={q}").body)))
 
     assert found("seed+11") == ["20261127T200000Z"]
-    assert found("Seed+4+valid") == ["20261111T110000Z"]
-    assert found("seed+4+invalid") == []
+    assert found("Seed+4+passed") == ["20261111T110000Z"]
+    assert found("seed+4+failed") == []
     assert found("seed+99") == []
     assert found("1111T11") == ["20261111T110000Z"]
     assert len(found("seed")) == 3  # while somebody still types

@@ -30,19 +30,19 @@ KEPT = sorted(file.stem for file in HERE.iterdir())
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", KEPT)
-def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_promise_on_it(name: str) -> None:
+def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_guarantee_on_it(name: str) -> None:
     case = case_file.load(HERE / f"{name}.json")
     bug = bugs.info(name)
-    assert (case.bug, case.promise) == (name, bug.promise)
+    assert (case.bug, case.guarantee) == (name, bug.guarantee)
     assert len(case.schedule.faults) <= FAULTS_MAX
     planted = case.run()
-    assert bug.promise in planted.broken
+    assert bug.guarantee in planted.violated
     correct = case.run(bug="")
-    assert correct.broken == []
+    assert correct.violated == []
     assert correct.failures == []
     # Of a run without any fault, or one that ends before it can elect or write after its last fault, no more is known.
     too_short = ("convergence", "no-recovery") if case.schedule.faults else (None, "no-fault")
-    reasons = {(reason.promise, reason.code) for reason in correct.verdict.unknown}
+    reasons = {(reason.guarantee, reason.code) for reason in correct.verdict.inconclusive}
     assert reasons <= {too_short, ("availability", "no-recovery")}
 
 
@@ -55,9 +55,12 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     planted = [bugs.info(name) for name in bugs.names()]
     assert len(planted) >= 30
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
-    promises = {bug.promise for bug in planted}
-    judged = catalog.promises_of(AMONG_SERVERS)
-    assert promises == {name for name, promise in judged.items() if not promise.opt_in} - {"gray-failures", "catch-up"}
+    guarantees = {bug.guarantee for bug in planted}
+    checked = catalog.guarantees_of(AMONG_SERVERS)
+    assert guarantees == {name for name, guarantee in checked.items() if not guarantee.opt_in} - {
+        "gray-failures",
+        "catch-up",
+    }
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
@@ -84,7 +87,7 @@ def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
     assert (tmp_path / "latest" / "report.html").exists()
 
 
-def test_a_bug_that_is_not_found_leaves_the_search_unknown() -> None:
+def test_a_bug_that_is_not_found_leaves_the_search_inconclusive() -> None:
     search = find_bug(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
     assert (search.seed, search.runs) == (None, 0)
     assert BugSearchResults((search,)).valid == "unknown"

@@ -16,25 +16,26 @@ from onethrone.harness.runs.options import plan_of
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.member_rounds import MEMBER_KINDS, PARTNERS
-from onethrone.nemesis.possible_changes import impossible
+from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, PARTNERS
+from onethrone.nemesis.membership_validation import impossible
 from onethrone.nemesis.schedule import Schedule, mistakes
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
-KINDS = {"add": "add-member", "remove": "remove-member", "replace": "replace-member"}
+FAULT_TYPES = {"add": "add-member", "remove": "remove-member", "replace": "replace-member"}
 
 
 def faults(text: str) -> list[dict[str, Any]]:
     """The faults of a text such as "add spare; kill n4"."""
     pairs = (fault.split() for fault in text.split(";"))
     return [
-        {"kind": KINDS.get(kind, kind), "targets": targets} | ({} if kind in KINDS else {"for": 1})
-        for kind, targets in pairs
+        {"type": FAULT_TYPES.get(fault_type, fault_type), "targets": targets}
+        | ({} if fault_type in FAULT_TYPES else {"for": 1})
+        for fault_type, targets in pairs
     ]
 
 
 def text_of(schedule: Schedule) -> str:
-    return "; ".join(f"{fault.kind.removesuffix('-member')} {fault.targets}" for fault in schedule.faults)
+    return "; ".join(f"{fault.type.removesuffix('-member')} {fault.targets}" for fault in schedule.faults)
 
 
 @pytest.mark.parametrize(
@@ -82,8 +83,11 @@ def test_the_faults_that_need_a_change_are_left_out_with_it(text: str, left: str
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(("scenario", "voters_min"), [("member-change", 3), ("overlapping-changes", 1)])
-def test_any_part_of_a_drawn_schedule_is_possible(seed: int, scenario: str, voters_min: int) -> None:
-    rng, schedule = random.Random(seed), draw(seed, 3, 90, kinds=MEMBER_KINDS + PARTNERS, chosen=[scenario])
+def test_any_part_of_a_generated_schedule_is_possible(seed: int, scenario: str, voters_min: int) -> None:
+    rng, schedule = (
+        random.Random(seed),
+        generate(seed, 3, 90, fault_types=MEMBERSHIP_FAULT_TYPES + PARTNERS, chosen=[scenario]),
+    )
     for _ in range(10):
         part = schedule.only(fault for fault in schedule.faults if rng.random() < 0.6)
         assert not list(mistakes(part))

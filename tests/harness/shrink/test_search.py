@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
-from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
+from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, parse
-from tests.support.storms import draw
+from tests.support.generated_schedules import generate
 
-HARSH = draw_parameters(7)
+HARSH = generate_parameters(7)
 
 
 def case_of(faults: int) -> Case:
@@ -33,8 +33,8 @@ def case_of(faults: int) -> Case:
     )
 
 
-def stormy(seed: int = 7) -> Case:
-    return Case(draw(seed, 5), (seed,), HARSH)
+def generated_case(seed: int = 7) -> Case:
+    return Case(generate(seed, 5), (seed,), HARSH)
 
 
 def search(case: Case, fails: Callable[[Case], bool], *, shorten_recovery: bool = False) -> Search:
@@ -84,16 +84,16 @@ def test_a_fault_is_as_short_as_it_may_be_and_as_early(for_s: float, at_s: float
 
 
 def test_what_fails_always_ends_with_nothing_at_all() -> None:
-    best = search(stormy(), lambda case: True, shorten_recovery=True).best
+    best = search(generated_case(), lambda case: True, shorten_recovery=True).best
     assert not best.faults
     assert best.parameters == SimulationParameters()
     assert (best.schedule.servers, best.schedule.majority_at_s, best.schedule.duration_s) == (3, 1.0, 1.0)
 
 
-def test_kinds_shapes_targets_and_params_become_simple() -> None:
+def test_fault_types_shapes_targets_and_params_become_simple() -> None:
     """A fault that may be anything ends as the simplest; one that has to disturb links keeps its kind alone."""
-    anything = search(stormy(), lambda case: bool(case.faults)).best.faults[0]
-    assert (anything.kind, anything.targets, anything.shape, anything.params) == ("kill", "leader", "", {})
+    anything = search(generated_case(), lambda case: bool(case.faults)).best.faults[0]
+    assert (anything.type, anything.targets, anything.shape, anything.params) == ("kill", "leader", "", {})
     late = Fault("f1", "delay", 4.25, 2.375, "follower", "bridge", {"delay_ms": 437, "jitter_ms": 12})
     case = Case(
         Schedule(
@@ -108,7 +108,7 @@ def test_kinds_shapes_targets_and_params_become_simple() -> None:
         (7,),
         HARSH,
     )
-    shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == ["delay"]).best.faults[0]
+    shrunk = search(case, lambda case: [fault.type for fault in case.faults] == ["delay"]).best.faults[0]
     assert (shrunk.targets, shrunk.shape, shrunk.params) == ("leader", "isolate", {"delay_ms": 400})
 
 
@@ -133,8 +133,11 @@ def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
 
 
 def test_the_recovery_phases_keep_their_length_unless_they_may_not() -> None:
-    acts = search(case_of(3), lambda case: True).best.schedule
-    assert (acts.full_recovery_at_s - acts.majority_at_s, acts.duration_s - acts.full_recovery_at_s) == (12.0, 12.0)
+    schedule = search(case_of(3), lambda case: True).best.schedule
+    assert (
+        schedule.full_recovery_at_s - schedule.majority_at_s,
+        schedule.duration_s - schedule.full_recovery_at_s,
+    ) == (12.0, 12.0)
     nine = search(
         case_of(3), lambda case: case.schedule.duration_s - case.schedule.majority_at_s >= 9, shorten_recovery=True
     )
@@ -145,7 +148,7 @@ def test_the_recovery_phases_keep_their_length_unless_they_may_not() -> None:
 @given(st.integers(0, 10**6))
 def test_it_ends_whatever_the_predicate_says_and_asks_once_for_each_valid_case(salt: int) -> None:
     evaluated: list[bytes] = []
-    sizes = [size(stormy())]
+    sizes = [size(generated_case())]
 
     def fails(case: Case) -> bool:
         assert parse(case.schedule.to_json()) == case.schedule
@@ -153,7 +156,7 @@ def test_it_ends_whatever_the_predicate_says_and_asks_once_for_each_valid_case(s
         return _coin(f"{salt} {case.key()!r}")
 
     built = Search(
-        stormy(),
+        generated_case(),
         lambda case: case.seeds if fails(case) else (),
         improved=lambda best, how: sizes.append(size(best)),
     )

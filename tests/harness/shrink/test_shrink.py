@@ -29,7 +29,7 @@ from tests.support.paths import TESTS
 from tests.support.processes import ONETHRONE
 from tests.support.simulations import killed_leader
 
-BUG, PROMISE, SEED = "forgets-epoch", "epochs", 3
+BUG, GUARANTEE, SEED = "forgets-epoch", "epochs", 3
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +40,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     result = simulate(
         SEED, schedule=killed_leader(*needless), bug=BUG, parameters=SimulationParameters(), save_to=folder
     )
-    assert PROMISE in result.broken
+    assert GUARANTEE in result.violated
     return folder
 
 
@@ -59,22 +59,22 @@ def like_hosts(run: Path, folder: Path) -> Path:
     return folder
 
 
-def test_what_is_left_is_an_ordinary_run_that_breaks_the_same_promise(shrunk: ShrinkResult, run: Path) -> None:
-    assert shrunk.promise == PROMISE
+def test_what_is_left_is_an_ordinary_run_that_violates_the_same_guarantee(shrunk: ShrinkResult, run: Path) -> None:
+    assert shrunk.guarantee == GUARANTEE
     assert shrunk.faults <= 6 < shrunk.faults_before == len(schedules.load(run / "schedule.json").faults)
     assert len(schedules.load(shrunk.folder / "schedule.json").faults) == shrunk.faults
     verdict = check(shrunk.folder)
-    assert [v.promise for v in verdict.violations].count(PROMISE)
+    assert [v.guarantee for v in verdict.violations].count(GUARANTEE)
     for name in ("plan.toml", "results.json", "report.html", "n1/journal.jsonl"):
         assert (shrunk.folder / name).stat().st_size > 0
     assert shrunk.runs <= 250
     assert not shrunk.interrupted
 
 
-def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkResult) -> None:
-    assert (shrunk.folder / "story.txt").read_text(encoding="utf-8").strip() == shrunk.story
-    opening, *lines = shrunk.story.splitlines()
-    assert opening.startswith(check(shrunk.folder).damage[0].text)
+def test_the_explanation_says_who_led_what_went_wrong_and_what_was_violated(shrunk: ShrinkResult) -> None:
+    assert (shrunk.folder / "explanation.txt").read_text(encoding="utf-8").strip() == shrunk.explanation
+    opening, *lines = shrunk.explanation.splitlines()
+    assert opening.startswith(check(shrunk.folder).impact[0].text)
     assert 1 < len(lines) <= 6
 
 
@@ -99,19 +99,19 @@ def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path, tmp_path: Path) -> None:
+def test_of_a_run_on_hosts_a_seed_is_searched_that_violates_the_guarantee(run: Path, tmp_path: Path) -> None:
     logged: list[str] = []
     hosts = like_hosts(run, tmp_path / "hosts")
     done = shrink(hosts, tmp_path / "small", runs_max=20, log=logged.append)
-    assert done.promise == PROMISE
+    assert done.guarantee == GUARANTEE
     assert done.faults <= done.faults_before
     assert any("searching for a seed" in line for line in logged)
 
 
 @pytest.mark.slow
-def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
+def test_where_no_seed_violates_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
     hosts = like_hosts(run, tmp_path / "hosts")
-    with pytest.raises(NotReproduced, match=f"did not break .*{PROMISE}.* in 3 simulated runs"):
+    with pytest.raises(NotReproduced, match=f"did not break .*{GUARANTEE}.* in 3 simulated runs"):
         shrink(hosts, tmp_path / "small", bug="", runs_max=6, log=lambda text: None)
     assert not (tmp_path / "small").exists()
     argv = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
@@ -126,7 +126,7 @@ def test_a_budget_that_ends_before_the_first_step_saves_the_case_that_was_found(
 ) -> None:
     logged: list[str] = []
     done = shrink(run, tmp_path / "small", runs_max=runs_max, log=logged.append)
-    assert (done.promise, done.runs, done.complete, done.interrupted) == (PROMISE, runs_max, False, False)
+    assert (done.guarantee, done.runs, done.complete, done.interrupted) == (GUARANTEE, runs_max, False, False)
     assert done.faults == done.faults_before
     assert done.test.exists()
     assert logged[-1].endswith("the budget is spent")
@@ -135,7 +135,7 @@ def test_a_budget_that_ends_before_the_first_step_saves_the_case_that_was_found(
 def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path: Path) -> None:
     argv = ["shrink", str(like_hosts(run, tmp_path / "hosts")), "--budget", "0.01s", "--out", str(tmp_path / "small")]
     result = onethrone(*argv).expect(2)
-    assert re.search(f"did not break .*{PROMISE}.* in 0 simulated runs", result.stderr)
+    assert re.search(f"did not break .*{GUARANTEE}.* in 0 simulated runs", result.stderr)
     assert "--budget" in result.stderr
 
 
@@ -163,7 +163,7 @@ def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path,
     assert printed["interrupted"]
     assert not printed["complete"]
     assert printed["faults"] < printed["faults_before"]
-    assert PROMISE in {violation.promise for violation in check(small).violations}
+    assert GUARANTEE in {violation.guarantee for violation in check(small).violations}
     assert Path(printed["test"]).exists()
 
 
@@ -210,10 +210,10 @@ def test_what_cannot_be_shrunk_is_refused_with_the_reason(run: Path, tmp_path: P
     with pytest.raises(UsageError, match="there is something in it already"):
         shrink(run, run, log=lambda text: None)
     with pytest.raises(UsageError, match="did not break convergence"):
-        shrink(run, tmp_path / "small", promise="convergence", log=lambda text: None)
+        shrink(run, tmp_path / "small", guarantee="convergence", log=lambda text: None)
 
 
-def test_a_run_that_broke_nothing_is_refused(run: Path, tmp_path: Path) -> None:
+def test_a_run_that_violated_nothing_is_refused(run: Path, tmp_path: Path) -> None:
     fine = tmp_path / "fine"
     fine.mkdir()
     assert simulate(1, schedule=killed_leader(), save_to=fine).valid is True
@@ -225,12 +225,12 @@ def test_a_run_that_broke_nothing_is_refused(run: Path, tmp_path: Path) -> None:
 
 
 def test_a_run_that_is_refused_leaves_no_folder_in_the_results(run: Path, tmp_path: Path) -> None:
-    assert "did not break convergence" in refused(run, "--promise", "convergence", "--results", tmp_path / "results")
+    assert "did not break convergence" in refused(run, "--guarantee", "convergence", "--results", tmp_path / "results")
     assert not (tmp_path / "results").exists()
 
 
 @pytest.mark.parametrize("text", ["garbage", "{}", '{"results": {"epochs": {"valid": false}}}', "[]", ""])
-def test_a_verdict_that_is_none_is_bad_input_and_not_a_run_that_broke_nothing(
+def test_a_verdict_that_is_none_is_bad_input_and_not_a_run_that_violated_nothing(
     text: str, run: Path, tmp_path: Path
 ) -> None:
     shutil.copytree(run, tmp_path / "run")
@@ -242,11 +242,13 @@ def test_a_verdict_that_is_none_is_bad_input_and_not_a_run_that_broke_nothing(
     assert "onethrone check --json" in str(refused.value)
 
 
-def test_a_case_has_to_break_the_promise_in_the_same_way() -> None:
+def test_a_case_has_to_violate_the_guarantee_in_the_same_way() -> None:
     saved = case_file.load(TESTS / "bugs" / "trunc-skipped.json")
     case = Case(saved.schedule, (saved.seed,), saved.parameters)
     failing = FailurePredicate("durability", saved.bug, saved.settings, runs_max=3)
-    (code, *_) = (code for code in failing.outcome(case, saved.seed).codes if catalog.promise_of(code) == "durability")
+    (code, *_) = (
+        code for code in failing.outcome(case, saved.seed).codes if catalog.guarantee_of(code) == "durability"
+    )
     failing.code = code
     assert failing.fails(case, saved.seed)
     failing.code = "garbage-read"

@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan
+from onethrone.harness.plan.options import DeadlinesPlan, EnsemblePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs.options import source_plan
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -37,7 +37,7 @@ DEADLINE_S = 120.0
 
 
 @pytest.mark.slow
-def test_a_cluster_in_which_only_one_server_can_lead_is_not_valid(
+def test_a_cluster_in_which_only_one_server_can_lead_does_not_pass(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     argv = ("--servers", 3, "--groups", "1,2,3", "--weights", "2=0,3=0", "--time-limit", 20, "--results", tmp_path)
@@ -50,7 +50,7 @@ def test_a_cluster_in_which_only_one_server_can_lead_is_not_valid(
 
 
 @pytest.mark.slow
-def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
+def test_one_seed_saves_its_folder_passed_or_not_and_ends_with_the_command_that_repeats_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert simulate("--seed", 7, "--servers", 3, "--results", tmp_path, "-v") == 0
@@ -90,7 +90,7 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
 
 
 @pytest.mark.slow
-def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again_with_an_interval(
+def test_the_same_faults_with_many_seeds_show_how_often_the_guarantee_is_violated_again_with_an_interval(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert simulate("--seed", 5, *short_run(tmp_path), "--bug", "forgets-epoch", "--results", tmp_path) == 1
@@ -99,9 +99,9 @@ def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again
     code = simulate("--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet")
     output = capsys.readouterr().out
     assert code == 1
-    broke = re.search(r"Rate +epochs in (\d) of 3 runs \(95 % interval: (\d+) to (\d+) %\)", output)
-    assert broke is not None
-    hits, low, high = map(int, broke.groups())
+    match = re.search(r"Rate +epochs in (\d) of 3 runs \(95 % interval: (\d+) to (\d+) %\)", output)
+    assert match is not None
+    hits, low, high = map(int, match.groups())
     assert low < 100 * hits / 3 <= high
     assert re.search(r"Next +onethrone shrink ", output.splitlines()[-1])
     assert len(output.split()) <= 70
@@ -401,4 +401,4 @@ def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: py
     assert "the planted bug forgets-epoch; what follows is about the correct server" in messages_of(
         planted, "--bug", "none"
     )
-    assert "ignores [bounds]" in messages_of(Plan(hosts=LAB, bounds=BoundsPlan(convergence_s=1)))
+    assert "ignores [deadlines]" in messages_of(Plan(hosts=LAB, deadlines=DeadlinesPlan(convergence_s=1)))

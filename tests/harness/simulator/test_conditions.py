@@ -18,7 +18,7 @@ from onethrone.nemesis.schedule import Schedule, load
 from onethrone.nemesis.timeline import timed
 from tests.support import simulations
 
-CUT = Fault("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
+PARTITION = Fault("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
 KILL = Fault("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
 SCHEDULE = Schedule(
     seed=1,
@@ -27,7 +27,7 @@ SCHEDULE = Schedule(
     warm_up_s=0.5,
     majority_at_s=1.4,
     full_recovery_at_s=1.7,
-    faults=(CUT, KILL),
+    faults=(PARTITION, KILL),
     until="converged",
 )
 RECIPE = RunRecipe(1, 3, SCHEDULE, parameters=SimulationParameters())
@@ -46,22 +46,22 @@ def test_a_fault_is_held_until_the_cluster_has_answered_and_not_much_longer() ->
     run = RECIPE.run()
     assert run.valid is True
     assert held(run) == {"cut": "converged", "kill": "converged"}
-    assert {result.name: result.status for result in run.verdict.results}["stepping-down"] == "valid"
+    assert {result.name: result.status for result in run.verdict.results}["stepping-down"] == "passed"
     waited_s = run.schedule.waited_s
     assert waited_s["kill.stop"] < 1 < waited_s["cut.stop"] < 3  # a closed connection is noticed sooner than silence
     assert run.seconds == pytest.approx(run.schedule.expected_s, abs=1)
 
 
 @pytest.mark.parametrize(
-    ("bug", "promise"), [("never-steps-down", "stepping-down"), ("leader-silence-ignored", "convergence")]
+    ("bug", "guarantee"), [("never-steps-down", "stepping-down"), ("leader-silence-ignored", "convergence")]
 )
-def test_a_fault_that_is_not_answered_is_held_until_the_bound_has_passed(bug: str, promise: str) -> None:
+def test_a_fault_that_is_not_answered_is_held_until_the_deadline_has_passed(bug: str, guarantee: str) -> None:
     run = RECIPE._replace(bug=bug).run()
     assert held(run)["cut"] == "bound"
-    assert promise in run.broken
+    assert guarantee in run.violated
 
 
-@pytest.mark.parametrize("schedule", [SCHEDULE, None], ids=["written", "drawn"])
+@pytest.mark.parametrize("schedule", [SCHEDULE, None], ids=["written", "generated"])
 @pytest.mark.parametrize(("seed", "bug"), [(9, ""), (11, "leader-silence-ignored")])
 def test_conditions_and_recorded_times_both_repeat_a_run(seed: int, schedule: Schedule | None, bug: str) -> None:
     run = simulate(seed, servers=3, schedule=schedule, bug=bug)
@@ -85,14 +85,14 @@ def test_the_command_repeats_a_saved_run_by_its_times_also_with_another_seed(
     assert "no recorded times" in capsys.readouterr().err
 
 
-def test_background_noise_lasts_as_long_as_the_storm_with_its_waits() -> None:
+def test_background_noise_lasts_as_long_as_the_fault_phase_with_its_waits() -> None:
     noisy = RECIPE._replace(parameters=SimulationParameters(resets=1.5, half_open=1.0)).run()
     fixed = msgspec.structs.replace(timed(noisy.schedule), until="")
     again = simulate(1, schedule=fixed, parameters=noisy.parameters)
     assert [op.time for op in noisy.ops if op.f == "state"] == [op.time for op in again.ops if op.f == "state"]
 
 
-def test_background_noise_does_not_convict_a_correct_server() -> None:
+def test_background_noise_does_not_blame_a_correct_server() -> None:
     schedule = msgspec.structs.replace(SCHEDULE, faults=(KILL,))
     parameters = SimulationParameters(resets=20.0, half_open=1.0)
     assert simulate(1, schedule=schedule, parameters=parameters).verdict.valid is True

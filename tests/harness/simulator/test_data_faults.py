@@ -14,7 +14,7 @@ from onethrone.nemesis.schedule import Schedule
 
 
 @pytest.mark.parametrize(
-    ("kind", "params", "epoch", "is_repaired"),
+    ("fault_type", "params", "epoch", "is_repaired"),
     [
         ("wipe", {}, 0, False),
         ("restore", {}, 1, False),
@@ -25,9 +25,9 @@ from onethrone.nemesis.schedule import Schedule
     ],
 )
 def test_a_server_comes_back_with_what_the_fault_left(
-    tmp_path: Path, kind: str, params: dict[str, Any], epoch: int, is_repaired: bool
+    tmp_path: Path, fault_type: str, params: dict[str, Any], epoch: int, is_repaired: bool
 ) -> None:
-    faults = Fault("f1", "kill", 1.0, 1.0, "leader"), Fault("f2", kind, 6.0, 0.5, "follower", params=params)
+    faults = Fault("f1", "kill", 1.0, 1.0, "leader"), Fault("f2", fault_type, 6.0, 0.5, "follower", params=params)
     run = simulate(
         2,
         schedule=Schedule(
@@ -42,7 +42,7 @@ def test_a_server_comes_back_with_what_the_fault_left(
         ),
         save_to=tmp_path,
     )
-    start = next(op for op in run.ops if (op.f, op.type) == (kind, "ok"))
+    start = next(op for op in run.ops if (op.f, op.type) == (fault_type, "ok"))
     later = [op for op in run.ops[start.index :] if op.process == start.value["hosts"][0]]
     assert next(op.value["accepted_epoch"] for op in later if op.f == "state") == epoch
     assert any(op.f == "repaired" for op in later) == is_repaired

@@ -47,14 +47,14 @@ def test_what_waits_for_a_slow_link_arrives_soon_after_the_link_is_fast_again() 
     assert ensemble.deliveries(since, leader, follower).count(packet) == 5
 
 
-@pytest.mark.parametrize(("kind", "closes"), [("kill", True), ("host-kill", False), ("power-cut", False)])
-def test_only_a_host_that_lives_on_closes_the_connections_of_its_dead_server(kind: str, closes: bool) -> None:
+@pytest.mark.parametrize(("fault_type", "closes"), [("kill", True), ("host-kill", False), ("power-cut", False)])
+def test_only_a_host_that_lives_on_closes_the_connections_of_its_dead_server(fault_type: str, closes: bool) -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
     follower = next(name for name in ensemble.world.hosts if name != leader)
     _, to_leader = ensemble.connection(follower, leader)
     since = ensemble.world.now
-    ensemble.run_faults(Fault("f1", kind, 1.0, 0.05, "leader"))
+    ensemble.run_faults(Fault("f1", fault_type, 1.0, 0.05, "leader"))
     ensemble.until(lambda: ensemble.is_over("f1"))
     ensemble.run(0.3)  # long enough for a retransmission, and too short for the follower's timeout
     ends = [message for message in ensemble.deliveries(since, leader, follower) if isinstance(message, LinkEnd)]

@@ -22,16 +22,16 @@ FORGETFUL = sorted(name for name in bugs.names() if bugs.load(name).unsynced)
 
 
 @pytest.mark.parametrize("name", FORGETFUL)
-def test_a_server_that_does_not_sync_breaks_its_promise_in_power_cuts_and_not_when_it_is_killed(name: str) -> None:
+def test_a_server_that_does_not_sync_violates_its_guarantee_in_power_cuts_and_not_when_it_is_killed(name: str) -> None:
     case = case_file.load(CASES / f"{name}.json")
-    assert {fault.kind for fault in case.schedule.faults} >= {"host-kill"}
+    assert {fault.type for fault in case.schedule.faults} >= {"host-kill"}
     killed = tuple(
-        msgspec.structs.replace(fault, kind="kill") if fault.kind == "host-kill" else fault
+        msgspec.structs.replace(fault, type="kill") if fault.type == "host-kill" else fault
         for fault in case.schedule.faults
     )
     gentle = msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=killed))
-    assert case.promise in case.run().broken
-    assert gentle.run().broken == []
+    assert case.guarantee in case.run().violated
+    assert gentle.run().violated == []
 
 
 def test_a_run_in_which_a_server_forgot_is_replayed_exactly(tmp_path: Path) -> None:

@@ -14,8 +14,8 @@ from tests.support.paths import TESTS
 CASE = case_file.load(TESTS / "bugs" / "log-not-synced.json")
 
 
-def simulated(kind: str, targets: str, shape: str = "", **params: object) -> SimulatedRun:
-    faults = (Fault("f1", kind, 2.0, 8.0, targets, shape, dict(params)),)
+def simulated(fault_type: str, targets: str, shape: str = "", **params: object) -> SimulatedRun:
+    faults = (Fault("f1", fault_type, 2.0, 8.0, targets, shape, dict(params)),)
     schedule = msgspec.structs.replace(
         CASE.schedule, faults=faults, majority_at_s=12, full_recovery_at_s=13, duration_s=25
     )
@@ -31,23 +31,23 @@ def during_the_fault(run: SimulatedRun, f: str, type: str) -> int:
 @pytest.mark.parametrize(("port", "deposes"), [(2888, True), (3888, False), (9999, False)])
 def test_only_the_port_of_the_followers_deposes_a_leader(port: int, deposes: bool) -> None:
     run = simulated("partition", "leader", "deaf", port=port)
-    assert [reason.code for reason in run.verdict.unknown] == ([] if deposes else ["no-fault"])  # it met no packet
+    assert [reason.code for reason in run.verdict.inconclusive] == ([] if deposes else ["no-fault"])  # it met no packet
     assert run.valid is not False
     assert bool(during_the_fault(run, "state", "info")) is deposes
 
 
-def test_a_cut_of_clients_stops_the_writes_and_leaves_the_election_alone() -> None:
-    run = simulated("cut-clients", "all")
+def test_isolating_clients_stops_the_writes_and_leaves_the_election_alone() -> None:
+    run = simulated("isolate-clients", "all")
     assert run.valid is True
     assert during_the_fault(run, "create", "ok") == during_the_fault(run, "state", "info") == 0
-    assert during_the_fault(simulated("cut-clients", "follower"), "create", "ok")
+    assert during_the_fault(simulated("isolate-clients", "follower"), "create", "ok")
 
 
 def test_a_burst_writes_and_counts_as_no_fault() -> None:
     run = simulated("load", "leader", writers=2, writes=40)
     stop = [op for op in run.ops if op.process == "nemesis"][-1]
     assert list(stop.value["evidence"].values()) == [{"sent": 40, "acknowledged": 40}]
-    assert (run.valid, [reason.code for reason in run.verdict.unknown]) == ("unknown", ["no-fault"])
+    assert (run.valid, [reason.code for reason in run.verdict.inconclusive]) == ("unknown", ["no-fault"])
 
 
 def test_what_has_no_model_is_refused() -> None:

@@ -13,8 +13,8 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.planning.plan import READY_MADE
 from onethrone.harness.results import version
-from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, pace, paced
-from onethrone.harness.simulator.run import draw_schedule, run_value, simulate
+from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters, pace, paced
+from onethrone.harness.simulator.run import generate_schedule, run_value, simulate
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatedRun, SimulatorSettings
 from onethrone.nemesis import templates
 from onethrone.nemesis.faults import Fault
@@ -106,7 +106,12 @@ def test_the_folder_says_what_the_run_is_a_function_of(saved: tuple[SimulatedRun
     run, folder = saved
     inputs = RunInputs.load(folder)
     assert inputs is not None
-    assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (5, 3, "forgets-epoch", draw_parameters(5))
+    assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (
+        5,
+        3,
+        "forgets-epoch",
+        generate_parameters(5),
+    )
     repeated = simulate(
         inputs.seed, servers=inputs.servers, schedule=run.schedule, bug=inputs.bug, settings=inputs.settings
     )
@@ -116,8 +121,8 @@ def test_the_folder_says_what_the_run_is_a_function_of(saved: tuple[SimulatedRun
 # ---- parameters ------------------------------------------------------------------------------------------------------
 
 
-def test_each_seed_draws_its_own_parameters_and_each_is_zero_for_some_seeds_only() -> None:
-    samples = [draw_parameters(seed) for seed in range(200)]
+def test_each_seed_generates_its_own_parameters_and_each_is_zero_for_some_seeds_only() -> None:
+    samples = [generate_parameters(seed) for seed in range(200)]
     assert len(set(samples)) == len(samples)
     may_be_off = (
         "stalls", "resets", "half_open", "sync", "slow_syncs", "drift_ppm", "worst_instant", "restart_crashes",
@@ -127,20 +132,20 @@ def test_each_seed_draws_its_own_parameters_and_each_is_zero_for_some_seeds_only
         off = sum(not getattr(parameters, name) for parameters in samples)
         assert 20 <= off <= 180, (name, off)
     assert {parameters.delay_tail for parameters in samples} == {"narrow", "wide", "heavy"}
-    assert sum(not parameters.kinds for parameters in samples) > 20
-    deposing = {card.kind for card in templates.deposing()}
-    assert all(set(parameters.kinds) & deposing for parameters in samples if parameters.kinds)
+    assert sum(not parameters.fault_types for parameters in samples) > 20
+    deposing = {card.type for card in templates.deposing()}
+    assert all(set(parameters.fault_types) & deposing for parameters in samples if parameters.fault_types)
 
 
-def test_a_seeds_faults_are_of_its_own_kinds() -> None:
-    narrow = [seed for seed in range(40) if 0 < len(draw_parameters(seed).kinds) <= 6]
+def test_a_seeds_faults_are_of_its_own_fault_types() -> None:
+    narrow = [seed for seed in range(40) if 0 < len(generate_parameters(seed).fault_types) <= 6]
     assert len(narrow) > 3
     for seed in narrow:
         settings = SimulatorSettings()
-        schedule = draw_schedule(seed, 5, settings, draw_parameters(seed), run_value(seed, 5, "", settings))
-        cut = next(fault for fault in schedule.faults if fault.for_s is None)  # of the leader, in every run
-        allowed = {*draw_parameters(seed).kinds, *SUPPORTING}
-        assert {fault.kind for fault in schedule.faults if fault is not cut} <= allowed
+        schedule = generate_schedule(seed, 5, settings, generate_parameters(seed), run_value(seed, 5, "", settings))
+        partition = next(fault for fault in schedule.faults if fault.for_s is None)  # of the leader, in every run
+        allowed = {*generate_parameters(seed).fault_types, *SUPPORTING}
+        assert {fault.type for fault in schedule.faults if fault is not partition} <= allowed
 
 
 @pytest.mark.parametrize(
@@ -151,7 +156,7 @@ def test_a_seeds_faults_are_of_its_own_kinds() -> None:
         (SimulationParameters(sync=200_000), SimulationParameters(sync=200_000, worst_instant=1.0)),
     ],
 )
-def test_a_parameter_changes_the_run_and_breaks_no_promise(
+def test_a_parameter_changes_the_run_and_violates_no_guarantee(
     low: SimulationParameters, high: SimulationParameters
 ) -> None:
     kills = [Fault(f"k{n}", "kill", 2.0 + n, 0.5, "leader" if n % 2 else "follower") for n in range(0, 11)]
@@ -213,11 +218,11 @@ def test_a_run_ends_with_majority_recovery_and_then_full_recovery() -> None:
 
 
 def test_observers_follow_and_never_vote_and_a_seed_may_ask_for_them() -> None:
-    asking = next(seed for seed in range(100) if draw_parameters(seed).observers)
+    asking = next(seed for seed in range(100) if generate_parameters(seed).observers)
     run = simulate(asking, settings=SHORT)
     ensemble = run.ops[0].value["ensemble"]
     observers = {name for name, server in ensemble.items() if server["role"] == "observer"}
-    assert len(observers) == draw_parameters(asking).observers == run.settings.observers
+    assert len(observers) == generate_parameters(asking).observers == run.settings.observers
     assert run.valid is True
     for op in run.ops:
         if op.f == "state" and op.process in observers:
@@ -229,7 +234,7 @@ GROUPS = SimulatorSettings(groups=((1, 2, 3), (4, 5, 6), (7, 8, 9)), weights={9:
 
 
 @pytest.mark.slow
-def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_them(tmp_path: Path) -> None:
+def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_checked_by_them(tmp_path: Path) -> None:
     run = simulate(3, servers=9, settings=GROUPS, save_to=tmp_path)
     assert run.valid is True
     quorums = [
@@ -260,7 +265,7 @@ class Echoing(Server):
             self.send_to(sid, self.current_notification(sid))
 
 
-def test_servers_that_multiply_their_messages_end_their_run_as_unknown() -> None:
+def test_servers_that_multiply_their_messages_end_their_run_as_inconclusive() -> None:
     run = simulate(1, servers=3, server_class=Echoing)
     assert run.valid == "unknown"
     assert any("steps each in one second" in reason for reason in run.verdict.reasons)
@@ -269,8 +274,10 @@ def test_servers_that_multiply_their_messages_end_their_run_as_unknown() -> None
 def test_background_noise_shrinks_with_a_short_tick_and_does_not_grow_with_a_long_one() -> None:
     """With delays of up to 300 ms, followers of a leader that waits 200 ms for them come and go (seed 29)."""
     quick = SimulatorSettings(tick_ms=100, max_notification_interval_ms=300, duration_s=20.0)
-    parameters = msgspec.structs.replace(draw_parameters(29), kinds=("partition", "flap", "loss", "rate", "slow"))
-    assert simulate(29, parameters=parameters, settings=quick).broken == []
+    parameters = msgspec.structs.replace(
+        generate_parameters(29), fault_types=("partition", "flap", "loss", "rate", "slow")
+    )
+    assert simulate(29, parameters=parameters, settings=quick).violated == []
     assert paced(parameters, 100).delay * 5 == parameters.delay
     assert all(paced(parameters, tick_ms) == parameters for tick_ms in (500, 2000))
     assert (pace(100), pace(500), pace(2000)) == (0.2, 1.0, 1.0)
@@ -281,6 +288,8 @@ def test_a_connection_whose_waiting_messages_were_all_delivered_goes_on(seed: in
     """Its next try came when nothing was left to be sent again, and ended the run."""
     settings = SimulatorSettings(duration_s=31)
     assert (
-        simulate(seed, servers=3, settings=settings, parameters=draw_parameters(seed, READY_MADE["network"])).broken
+        simulate(
+            seed, servers=3, settings=settings, parameters=generate_parameters(seed, READY_MADE["network"])
+        ).violated
         == []
     )

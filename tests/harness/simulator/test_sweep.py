@@ -79,7 +79,7 @@ def kills_its_worker(batch: Batch) -> BatchResult:
 
 
 @pytest.mark.slow
-def test_a_seed_that_always_kills_its_worker_is_found_and_unknown_and_all_others_are_counted(
+def test_a_seed_that_always_kills_its_worker_is_found_and_inconclusive_and_all_others_are_counted(
     counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sweep, "run_batch", kills_its_worker)
@@ -179,14 +179,16 @@ def _done(*valids: Valid) -> BatchResult:
         ((), "unknown"),
     ],
 )
-def test_invalid_beats_unknown_beats_valid_and_nothing_is_unknown(valids: tuple[Valid, ...], verdict: Valid) -> None:
+def test_failed_beats_inconclusive_beats_passed_and_nothing_is_inconclusive(
+    valids: tuple[Valid, ...], verdict: Valid
+) -> None:
     tally = SweepTally()
     tally.add(Batch(SPEC, tuple(range(len(valids)))), _done(*valids))
     assert tally.valid == verdict
     assert (tally.runs, tally.seconds) == (len(valids), 60.0 * len(valids))
 
 
-def test_a_trouble_makes_a_valid_campaign_unknown_and_an_invalid_one_stays_invalid() -> None:
+def test_a_trouble_makes_a_passing_campaign_inconclusive_and_a_failed_one_stays_failed() -> None:
     for valid, verdict in ((True, "unknown"), (False, False)):
         tally = SweepTally(problems=["the harness is blind"])
         tally.add(Batch(SPEC, (0,)), _done(valid))
@@ -196,10 +198,10 @@ def test_a_trouble_makes_a_valid_campaign_unknown_and_an_invalid_one_stays_inval
 def test_the_canarys_runs_count_for_the_canary_alone() -> None:
     tally = SweepTally()
     tally.add(Batch(SPEC, (0, 1), canary=True), _done(False, True))
-    assert (tally.runs, tally.canary_runs, tally.canary_found, tally.broken) == (0, 2, 1, {})
+    assert (tally.runs, tally.canary_runs, tally.canary_found, tally.violated) == (0, 2, 1, {})
 
 
-def test_of_many_failing_seeds_the_lowest_that_broke_a_promise_are_named() -> None:
+def test_of_many_failing_seeds_the_lowest_that_violated_a_guarantee_are_named() -> None:
     tally = SweepTally()
     for first in range(400, -1, -40):
         result = [SeedResult(first + n, "unknown" if n % 2 else False, (), "", 1.0, 1, ()) for n in range(40)]

@@ -37,8 +37,11 @@ def test_a_bug_that_only_a_crash_at_one_instant_shows_is_found_by_a_trigger() ->
     at_the_instant = Fault("f2", "kill", 1.5, 1.0, "reporter", when=ACCEPTED)
     at_some_time = Fault("f2", "kill", 2.3, 1.0, "follower")
     for seed in range(3):
-        assert run_of(LEADER_DIES, at_the_instant, seed=seed, bug="promise-after-answer").broken == ["epochs", "stored"]
-        assert run_of(LEADER_DIES, at_some_time, seed=seed, bug="promise-after-answer").broken == []
+        assert run_of(LEADER_DIES, at_the_instant, seed=seed, bug="promise-after-answer").violated == [
+            "epochs",
+            "stored",
+        ]
+        assert run_of(LEADER_DIES, at_some_time, seed=seed, bug="promise-after-answer").violated == []
         assert run_of(LEADER_DIES, at_the_instant, seed=seed).valid is True
 
 
@@ -48,10 +51,10 @@ def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(
     harmless = Fault("f3", "pause", 6.0, 0.5, "follower"), Fault("f4", "pause", 7.0, 0.5, "leader")
     bug, file = "promise-after-answer", tmp_path / "schedule.json"
     failing_run = run_of(voter_dies, LEADER_DIES, *harmless, bug=bug)
-    assert "stored" in failing_run.broken
+    assert "stored" in failing_run.violated
 
     failing_run.schedule.save(file)
-    shrunk = shrink(file, tmp_path / "small", bug=bug, promise="stored", log=lambda text: None)
+    shrunk = shrink(file, tmp_path / "small", bug=bug, guarantee="stored", log=lambda text: None)
     remaining = load(shrunk.folder / "schedule.json").faults
     assert len(remaining) <= 3
     assert [fault.when.event for fault in remaining if fault.when] == ["vote granted"]
@@ -59,7 +62,7 @@ def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(
     replayed = replay_run(shrunk.folder)
     assert replayed.same
     assert replayed.verdict is not None
-    assert "stored" in replayed.verdict.broken
+    assert "stored" in replayed.verdict.violated
 
 
 def test_a_fault_begins_exactly_so_long_after_the_nth_event() -> None:

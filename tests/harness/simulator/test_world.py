@@ -14,7 +14,7 @@ from onethrone.harness.simulator.network import WINDOW
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import SimulatedProcess
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.faults import FAULT_TYPES, Fault
 from onethrone.node.agent.storage import ACCEPTED, CURRENT
 from onethrone.node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
 from onethrone.node.wire.messages import ELECTION, PING, QuorumPacket, Txn
@@ -24,38 +24,38 @@ from tests.support.simulated import Ensemble
 # ---- links -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_cut_path_delivers_nothing_and_the_other_direction_a_window_of_messages_at_most() -> None:
+def test_a_partitioned_path_delivers_nothing_and_the_other_direction_a_window_of_messages_at_most() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
     other = next(name for name in ensemble.world.hosts if name != leader)
     _, pipe = ensemble.connection(leader, other)
     while pipe.queue:
         ensemble.run(0.001)
-    cut_at = ensemble.world.now
+    partitioned_at = ensemble.world.now
     ensemble.world.network.paths[other, leader].blocked += 1
     packets = [QuorumPacket(PING, number, None) for number in range(1000, 1030)]
     for packet in packets:
         ensemble.world.network.send(pipe, packet)
     ensemble.run(10)
-    assert ensemble.deliveries(cut_at + 1, other, leader) == []
-    assert [m for m in ensemble.deliveries(cut_at, leader, other) if m in packets] == packets[:WINDOW]
+    assert ensemble.deliveries(partitioned_at + 1, other, leader) == []
+    assert [m for m in ensemble.deliveries(partitioned_at, leader, other) if m in packets] == packets[:WINDOW]
 
 
-def test_what_a_cut_path_held_back_arrives_in_order_when_it_is_whole_again() -> None:
+def test_what_a_partitioned_path_held_back_arrives_in_order_when_it_is_whole_again() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
     other = next(name for name in ensemble.world.hosts if name != leader)
     path = ensemble.world.network.paths[leader, other]
     path.blocked += 1
-    cut_at = ensemble.world.now
+    partitioned_at = ensemble.world.now
     _, pipe = ensemble.connection(leader, other)
     ensemble.run(0.8)  # shorter than a follower's patience
     held = list(pipe.queue)
     assert len(held) > 1
-    assert ensemble.deliveries(cut_at, leader, other) == []
+    assert ensemble.deliveries(partitioned_at, leader, other) == []
     path.blocked -= 1
-    ensemble.until(lambda: len(ensemble.deliveries(cut_at, leader, other)) >= len(held))
-    assert ensemble.deliveries(cut_at, leader, other)[: len(held)] == held
+    ensemble.until(lambda: len(ensemble.deliveries(partitioned_at, leader, other)) >= len(held))
+    assert ensemble.deliveries(partitioned_at, leader, other)[: len(held)] == held
 
 
 def test_messages_of_one_connection_never_overtake_each_other_however_their_delay_varies() -> None:
@@ -205,7 +205,7 @@ def test_background_noise_stalls_paths_and_resets_connections_and_ends_in_time()
     ensemble.world.network.start_noise()
     ensemble.run(19)
     assert lost_since(noise_at)
-    ensemble.world.in_storm = False
+    ensemble.world.in_fault_phase = False
     ensemble.run(5)
     calm_at, delivered_count = ensemble.world.now, len(ensemble.delivered)
     assert not any(path.disturbed for path in ensemble.world.network.paths.values())
@@ -366,29 +366,31 @@ PARAMS: dict[str, dict[str, Any]] = {
     "cold-start": {"start": "together"},
     "host-clock": {"change": "jump", "offset_ms": -3_600_000},
     "disk-slow": {"delay_ms": 100},
-    "cut-port": {"port": 2888},
+    "partition-port": {"port": 2888},
     "load": {"writers": 1},
     "cpu-throttle": {"percent": 25, "period_ms": 1000},
 }
 HARMLESS_TO_TCP = ("duplicate",)
 
 
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if KINDS[kind].simulation])
-def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(kind: str) -> None:
+@pytest.mark.parametrize("fault_type", [fault_type for fault_type in FAULT_TYPES if FAULT_TYPES[fault_type].simulation])
+def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(fault_type: str) -> None:
     ensemble = Ensemble(servers=5, parameters=SimulationParameters(fault_latency=20 * MS))
     leader = ensemble.settle()
-    params = PARAMS.get(kind) or KINDS[kind].draw(random.Random(1), KINDS[kind].templates[0].variant)
-    fault = Fault("f1", kind, 1.0, 4.0, "leader", "isolate" if KINDS[kind].shaped else "", params)
+    params = PARAMS.get(fault_type) or FAULT_TYPES[fault_type].pick_params(
+        random.Random(1), FAULT_TYPES[fault_type].templates[0].variant
+    )
+    fault = Fault("f1", fault_type, 1.0, 4.0, "leader", "isolate" if FAULT_TYPES[fault_type].shaped else "", params)
     ensemble.run_faults(fault)
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     op = ensemble.record.ops[-1]
-    assert op.value["effects"] or KINDS[kind].effect == "-"
+    assert op.value["effects"] or FAULT_TYPES[fault_type].effect == "-"
     assert all(at <= op.time for at in op.value["began"].values())
     since = ensemble.world.now
     ensemble.until(lambda: not ensemble.is_in_force("f1"))
     for effect in op.value["effects"]:
         for effect_name, whom in effect.items():
-            assert_taken(ensemble, kind, effect_name, whom, since)
+            assert_taken(ensemble, fault_type, effect_name, whom, since)
     ensemble.until(lambda: ensemble.is_over("f1"))
     host = ensemble.host(leader)
     assert (host.paused, host.down, host.clock_faults) == ({}, {}, {})
@@ -415,7 +417,7 @@ def test_a_server_that_restarts_stays_out_while_its_lookups_go_wrong(answer: str
     assert ensemble.settle() == leader
 
 
-def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, since: int) -> None:
+def assert_taken(ensemble: Ensemble, fault_type: str, effect_name: str, whom: Any, since: int) -> None:
     end = ensemble.world.now
     if effect_name in ("down", "paused"):
         assert all(ensemble.steps(since, host) == [] for host in whom)
@@ -426,7 +428,7 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
         assert whom  # what a server does then has a test of its own
     elif effect_name in ("cpu", "names"):
         assert whom  # its rhythm, or what becomes of a dial, has a test of its own
-    elif kind == "host-clock":
+    elif fault_type == "host-clock":
         assert all(ensemble.steps(since, host) for host in whom), "our server waits by the monotonic clock"
     elif effect_name == "clock":
         for host in whom:
@@ -434,21 +436,21 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
     else:
         assert effect_name == "degraded"
         through = [m for a, others in whom.items() for b in others for m in ensemble.deliveries(since, b, a)]
-        if kind in ("loss", "corrupt", "hold"):
+        if fault_type in ("loss", "corrupt", "hold"):
             assert through == []
-        elif kind in ("rate", "slow"):
+        elif fault_type in ("rate", "slow"):
             pairs = sum(len(others) for others in whom.values())
             assert len(through) < pairs * (end - since) / SECOND * 100 / 66 + pairs
-        elif kind == "flap":
+        elif fault_type == "flap":
             toggles = [value for at, _, f, value in ensemble.reports if f == "toggle" and at > since]
             assert {value["cut"] for value in toggles} == {True, False}
-        elif kind in ("delay", "reorder"):
+        elif fault_type in ("delay", "reorder"):
             # What was sent before is there soon, and what was sent since is not there yet.
             early = [at for at, a, b, _ in ensemble.delivered if a in whom.get(b, []) and at < since + 375 * MS]
             assert all(at <= since + 5 * MS for at in early)
             assert through
         else:
-            assert kind in (*HARMLESS_TO_TCP, "cut-port")  # a port has tests of its own
+            assert fault_type in (*HARMLESS_TO_TCP, "partition-port")  # a port has tests of its own
 
 
 def test_a_throttled_server_runs_only_in_its_share_of_each_period() -> None:

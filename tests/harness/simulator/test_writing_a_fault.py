@@ -19,15 +19,23 @@ from onethrone.harness.report.faults import style
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
-from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, simulated_kinds
+from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters, simulated_fault_types
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, check, check_actions, default_kinds, resolve
+from onethrone.nemesis.faults import (
+    FAULT_TYPES,
+    DeclarationError,
+    Fault,
+    check,
+    check_actions,
+    default_fault_types,
+    resolve,
+)
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.targets import ClusterView
 from tests.support import reference
-from tests.support.documented_fault import KIND, checkout_with_the_kind, registered_kind
+from tests.support.documented_fault import FAULT_TYPE_SOURCE, checkout_with_the_fault_type, registered_fault_type
+from tests.support.generated_schedules import generate
 from tests.support.simulated import Ensemble
-from tests.support.storms import draw
 
 FAULT = Fault("f1", "no-route", 1.0, 4.0, "leader", "isolate")
 SCHEDULE = Schedule(
@@ -38,37 +46,37 @@ SIMULATION = 'simulation = "Partition"'
 
 
 @pytest.fixture
-def kind() -> Iterator[str]:
-    with registered_kind() as name:
+def fault_type() -> Iterator[str]:
+    with registered_fault_type() as name:
         yield name
 
 
-def test_a_storm_draws_it_and_its_schedule_is_read_again(kind: str) -> None:
-    drawn = draw(7, 5, kinds=(kind, "kill"))
-    assert {fault.kind for fault in drawn.faults} == {kind, "kill"}
-    for fault in drawn.faults:
+def test_the_generator_picks_it_and_its_schedule_is_read_again(fault_type: str) -> None:
+    generated = generate(7, 5, fault_types=(fault_type, "kill"))
+    assert {fault.type for fault in generated.faults} == {fault_type, "kill"}
+    for fault in generated.faults:
         check(fault)
-    assert parse(drawn.to_json()) == drawn
+    assert parse(generated.to_json()) == generated
 
 
 def test_it_changes_no_seed_that_does_not_ask_for_it() -> None:
-    def drawn() -> object:
-        return draw(7, 5), [draw_parameters(seed).kinds for seed in range(300)]
+    def generated() -> object:
+        return generate(7, 5), [generate_parameters(seed).fault_types for seed in range(300)]
 
-    before = drawn()
-    with registered_kind(KIND.replace("others =", "deposing =")):
-        assert drawn() == before
+    before = generated()
+    with registered_fault_type(FAULT_TYPE_SOURCE.replace("others =", "deposing =")):
+        assert generated() == before
 
 
-def test_the_senders_are_asked_for_its_action(kind: str) -> None:
+def test_the_senders_are_asked_for_its_action(fault_type: str) -> None:
     resolved = resolve(replace(FAULT, shape="deaf"), VIEW, seed=1)
     assert resolved.effects == [{"drops": {"n2": ["n1"]}}]
     [(host, request)] = resolved.requests({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]}).items()
     assert (host, request["do"], list(request["links"])) == ("n1", "route", ["10.0.0.2"])
-    assert "port" not in KINDS[kind].params, "its action would cut every port"
+    assert "port" not in FAULT_TYPES[fault_type].params, "its action would cut every port"
 
 
-def test_the_simulator_injects_and_undoes_it(kind: str) -> None:
+def test_the_simulator_injects_and_undoes_it(fault_type: str) -> None:
     ensemble = Ensemble(servers=3)
     leader = ensemble.settle()
     ensemble.run_faults(FAULT)
@@ -79,11 +87,11 @@ def test_the_simulator_injects_and_undoes_it(kind: str) -> None:
     assert not any(path.blocked for path in paths)
 
 
-def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: str) -> None:
+def test_a_whole_run_with_it_keeps_its_guarantees_and_its_report_names_it(fault_type: str) -> None:
     run = simulate(7, servers=3, schedule=SCHEDULE)
-    assert not run.broken
+    assert not run.violated
     [fault] = Timeline.of(run.ops).faults.values()
-    assert (fault.kind, style(fault), fault.outcome) == (kind, "cut", "verified")
+    assert (fault.type, style(fault), fault.outcome) == (fault_type, "partition", "verified")
 
 
 def search(case: Case, fails: Callable[[Case], bool]) -> Case:
@@ -92,28 +100,28 @@ def search(case: Case, fails: Callable[[Case], bool]) -> Case:
     return shrinking.best
 
 
-def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -> None:
+def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(fault_type: str) -> None:
     case = Case(SCHEDULE, (7,), SimulationParameters())
-    assert search(case, lambda case: bool(case.faults)).faults[0].kind == "kill"
-    shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == [kind]).faults[0]
+    assert search(case, lambda case: bool(case.faults)).faults[0].type == "kill"
+    shrunk = search(case, lambda case: [fault.type for fault in case.faults] == [fault_type]).faults[0]
     assert (shrunk.for_s or 0) < 4.0
 
 
-def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
-    op = Op(0, 1, "nemesis", "ok", kind, resolve(FAULT, VIEW, seed=1).value("start"))
+def test_a_narrative_and_the_page_on_faults_name_it(fault_type: str) -> None:
+    op = Op(0, 1, "nemesis", "ok", fault_type, resolve(FAULT, VIEW, seed=1).value("start"))
     assert "the links between n1 and n2 are without a route" in describe_op(op)
-    assert f"| `{kind}` |" in reference.updated(reference.PAGES["faults"].read_text(encoding="utf-8"))
+    assert f"| `{fault_type}` |" in reference.updated(reference.PAGES["faults"].read_text(encoding="utf-8"))
 
 
-def test_the_simulator_refuses_a_kind_without_a_simulation_and_never_draws_it() -> None:
-    source = KIND.replace(SIMULATION, "drawn = Draw.ALWAYS").replace(
-        "import FaultTemplate", "import Draw, FaultTemplate"
+def test_the_simulator_refuses_a_fault_type_without_a_simulation_and_never_generates_it() -> None:
+    source = FAULT_TYPE_SOURCE.replace(SIMULATION, "default_use = DefaultUse.ALWAYS").replace(
+        "import FaultTemplate", "import DefaultUse, FaultTemplate"
     )
-    with registered_kind(source) as kind:
-        assert kind in default_kinds()
-        assert kind not in simulated_kinds()
-        assert not any(kind in draw_parameters(seed).kinds for seed in range(50))
-        with pytest.raises(UsageError, match=f"f1: {kind} cannot be simulated"):
+    with registered_fault_type(source) as fault_type:
+        assert fault_type in default_fault_types()
+        assert fault_type not in simulated_fault_types()
+        assert not any(fault_type in generate_parameters(seed).fault_types for seed in range(50))
+        with pytest.raises(UsageError, match=f"f1: {fault_type} cannot be simulated"):
             simulate(7, servers=3, schedule=SCHEDULE)
 
 
@@ -135,12 +143,12 @@ def test_the_simulator_refuses_a_kind_without_a_simulation_and_never_draws_it() 
     ],
 )
 def test_a_wrong_declaration_is_refused_at_once(old: str, new: str, says: str) -> None:
-    with pytest.raises(DeclarationError, match=says), registered_kind(KIND.replace(old, new)):
+    with pytest.raises(DeclarationError, match=says), registered_fault_type(FAULT_TYPE_SOURCE.replace(old, new)):
         pass
 
 
 def test_a_missing_action_or_fault_model_is_named() -> None:
-    with registered_kind(KIND.replace(SIMULATION, 'simulation = "Rift"')):
+    with registered_fault_type(FAULT_TYPE_SOURCE.replace(SIMULATION, 'simulation = "Rift"')):
         with pytest.raises(DeclarationError, match="no-route: no action does 'route'; there are: net, "):
             check_actions()
         with pytest.raises(DeclarationError, match="no-route: there is no fault model 'Rift'; there are: Kill, "):
@@ -148,17 +156,17 @@ def test_a_missing_action_or_fault_model_is_named() -> None:
 
 
 def test_a_host_uses_the_first_back_end_that_it_has() -> None:
-    source = KIND.replace("(ROUTES,)", "(ROUTES, NFT)").replace("import Backend", "import NFT, Backend")
-    with registered_kind(source) as name:
-        kind, (first, second) = KINDS[name], KINDS[name].backends
-        assert kind.backend_on({"routes": "", "nft": ""}) == first
-        assert kind.backend_on({"routes": "no ip", "nft": ""}) == second
+    source = FAULT_TYPE_SOURCE.replace("(ROUTES,)", "(ROUTES, NFT)").replace("import Backend", "import NFT, Backend")
+    with registered_fault_type(source) as name:
+        fault_type, (first, second) = FAULT_TYPES[name], FAULT_TYPES[name].backends
+        assert fault_type.backend_on({"routes": "", "nft": ""}) == first
+        assert fault_type.backend_on({"routes": "no ip", "nft": ""}) == second
         assert SCHEDULE.refusals(
             {"n1": {"routes": "no ip", "nft": ""}, "n2": {"routes": "no ip", "nft": "no nft"}}
         ) == ["n2 cannot do no-route (f1): no ip; no nft"]
 
 
-def test_a_narrative_of_a_kind_that_this_program_does_not_know_says_what_it_can() -> None:
+def test_a_narrative_of_a_fault_type_that_this_program_does_not_know_says_what_it_can() -> None:
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": []}
     op = Op(0, 1, "nemesis", "ok", "meteor", value)
     assert "meteor of n1 begins" in describe_op(op)
@@ -167,11 +175,11 @@ def test_a_narrative_of_a_kind_that_this_program_does_not_know_says_what_it_can(
 @pytest.mark.lab
 @pytest.mark.slow
 def test_with_the_two_files_of_the_page_it_deposes_a_leader_on_hosts(tmp_path: Path) -> None:
-    (tmp_path / "cut.toml").write_text('[[fault]]\nkind = "no-route"\ntargets = "leader"\nuntil = "converged"\n')
+    (tmp_path / "cut.toml").write_text('[[fault]]\ntype = "no-route"\ntargets = "leader"\nuntil = "converged"\n')
     subprocess.run(
         [sys.executable, "-m", "onethrone", "run", "--hosts", "lab:3", "--schedule", "cut.toml"],
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(checkout_with_the_kind(tmp_path / "checkout"))},
+        env=os.environ | {"PYTHONPATH": str(checkout_with_the_fault_type(tmp_path / "checkout"))},
         check=True,
         timeout=100,
     )

@@ -26,7 +26,7 @@ def reports(name: str, *, polls: bool = True) -> list[StateReport]:
     return [report for report in parsed if isinstance(report, StateReport)]
 
 
-def story(name: str, *, polls: bool = True) -> list[str]:
+def states_of(name: str, *, polls: bool = True) -> list[str]:
     """The states that the excerpt shows, apart from votes."""
     hosts = {create(name).server(host).identity: host for host in HOSTS}
     return [

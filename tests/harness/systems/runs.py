@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker.verdict import check
-from tests.support.lab_runs import doubts, latest_run
+from tests.support.lab_runs import latest_run, uncertain_reasons
 from tests.support.paths import ROOT
 
 
@@ -29,7 +29,7 @@ def run(folder: Path, code: int, *arguments: str) -> dict[str, Any]:
         [*command, "--seed", "5", "--results", str(folder), *arguments],
         cwd=ROOT, capture_output=True, text=True, timeout=240, check=False,
     )  # fmt: skip
-    is_starved = (code, process.returncode) == (0, 2) and not doubts(check(latest_run(folder)))
+    is_starved = (code, process.returncode) == (0, 2) and not uncertain_reasons(check(latest_run(folder)))
     assert process.returncode == code or is_starved, process.stdout + process.stderr
     result: dict[str, Any] = json.loads(process.stdout)
     return result | {"progress": process.stderr}

@@ -11,7 +11,7 @@ import pytest
 from onethrone.harness.systems import catalog, registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.toml_system import schema
-from tests.harness.systems.excerpts import LOGS, create, reports, story
+from tests.harness.systems.excerpts import LOGS, create, reports, states_of
 
 FILES = list(catalog.systems().values())
 
@@ -22,7 +22,7 @@ def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     assert len(lines) < (170 if "[replication]" in lines else 110)  # it describes its deciders too
     assert max(map(len, lines)) <= 120
     assert lines[0].startswith("# ")
-    assert "unique-leader" in schema.read(file).claims or "[replication]" in lines
+    assert "unique-leader" in schema.read(file).guarantees or "[replication]" in lines
     for count in (3, 5):
         assert create(catalog.name_of(file), count).server(f"n{count}").read_files()
 
@@ -42,12 +42,12 @@ def test_a_script_is_used_and_has_the_syntax_of_python_3_9(script: Path) -> None
     ],
 )
 def test_a_real_log_is_understood(name: str, states: list[str]) -> None:
-    assert story(name)[-len(states) :] == states
+    assert states_of(name)[-len(states) :] == states
 
 
 @pytest.mark.parametrize(("name", "term"), [("mongodb", 3), ("nomad", 11), ("consul", 18)])
 def test_a_leadership_between_two_polls_is_seen(name: str, term: int) -> None:
-    assert story(name, polls=False)[-2:] == [f"LEADING n2 {term}", "LOOKING"]
+    assert states_of(name, polls=False)[-2:] == [f"LEADING n2 {term}", "LOOKING"]
 
 
 @pytest.mark.parametrize(("name", "port"), [("consul", 8500), ("mongodb", 27017), ("nomad", 4646)])
@@ -68,11 +68,11 @@ def test_each_event_is_in_the_real_log(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("count", "settings", "bound_s"),
+    ("count", "settings", "deadline_s"),
     [(5, {}, 45), (3, {"version": "5.3.2"}, 75), (5, {"version": "7.0"}, 105), (3, {"all_from_8": False}, 75)],
 )
-def test_an_old_mongodb_may_wait_for_each_absent_member(count: int, settings: dict[str, Any], bound_s: int) -> None:
+def test_an_old_mongodb_may_wait_for_each_absent_member(count: int, settings: dict[str, Any], deadline_s: int) -> None:
     nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, count + 1)}
     system = registry.create("mongodb", registry.load("mongodb").Settings(**settings), Ensemble(nodes))
-    bounds = {claim.promise: claim.bound_s for claim in system.profile().claims}
-    assert bounds["convergence"] == bound_s + 2, "with the time of two polls"
+    deadlines = {spec.guarantee: spec.deadline_s for spec in system.profile().guarantees}
+    assert deadlines["convergence"] == deadline_s + 2, "with the time of two polls"

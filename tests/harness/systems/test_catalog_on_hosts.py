@@ -12,7 +12,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems import catalog
-from tests.support.lab_runs import doubts, longest_stall_s
+from tests.support.lab_runs import longest_stall_s, uncertain_reasons
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
@@ -23,11 +23,11 @@ COMMON_FAULTS = ROOT / "examples/schedules/common-faults.toml"
 ISOLATE_LEADER = """
 {"schema": 3, "seed": 1, "servers": 3, "calm_s": 1, "majority_at_s": 2, "everyone_at_s": 3, "duration_s": 4,
  "until": "converged",
- "faults": [{"id": "f1", "kind": "partition", "shape": "isolate", "at_s": 1, "targets": "leader"}]}
+ "faults": [{"id": "f1", "type": "partition", "shape": "isolate", "at_s": 1, "targets": "leader"}]}
 """
 
 
-def judge(folder: Path, command: str) -> Verdict:
+def run_and_check(folder: Path, command: str) -> Verdict:
     """Run an `onethrone` command that makes one run, on three hosts."""
     program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
     arguments = [*command.split(), "--hosts", "lab:3", "--results", str(folder)]
@@ -50,20 +50,20 @@ def calm_writes(run: Path) -> list[bool]:
     return list(acknowledged.values())
 
 
-def assert_not_accused(verdict: Verdict, run: Path) -> None:
+def assert_not_blamed(verdict: Verdict, run: Path) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
     assert verdict.violations == []
-    assert not doubts(verdict)
+    assert not uncertain_reasons(verdict)
     writes = calm_writes(run)
     assert 2 * sum(writes) >= len(writes) or longest_stall_s(run)
 
 
 @pytest.mark.parametrize("system", ["ovsdb", "consul/raft_multiplier=1"])
-def test_a_leader_that_is_cut_off_is_replaced(system: str, tmp_path: Path) -> None:
+def test_a_leader_that_is_isolated_is_replaced(system: str, tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.json"
     schedule.write_text(ISOLATE_LEADER)
-    verdict = judge(tmp_path, f"run --system {system} --schedule {schedule}")
-    assert_not_accused(verdict, tmp_path / "latest")
+    verdict = run_and_check(tmp_path, f"run --system {system} --schedule {schedule}")
+    assert_not_blamed(verdict, tmp_path / "latest")
     states = [op.value for op in read(tmp_path / "latest") if op.f == "state"]
     assert len({state["epoch"] for state in states if state["established"]} - {None}) >= 2
 
@@ -72,27 +72,27 @@ def test_a_leader_that_is_cut_off_is_replaced(system: str, tmp_path: Path) -> No
 def test_consul_is_read_back_although_its_gossip_has_lost_a_server(tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.json"
     schedule.write_text(json.dumps(json.loads(ISOLATE_LEADER) | {"everyone_at_s": 38, "duration_s": 39}))
-    verdict = judge(tmp_path, f"run --system consul/raft_multiplier=1 --schedule {schedule}")
-    assert not doubts(verdict)
+    verdict = run_and_check(tmp_path, f"run --system consul/raft_multiplier=1 --schedule {schedule}")
+    assert not uncertain_reasons(verdict)
     assert verdict.violations == []
     assert [op.type for op in read(tmp_path / "latest") if op.f == "read-all"] == ["invoke", "ok"] * 3
 
 
 @pytest.mark.catalog
 @pytest.mark.parametrize("system", [*SYSTEMS, *OLDEST])
-def test_a_drawn_run_does_not_accuse(system: str, tmp_path: Path) -> None:
-    assert_not_accused(judge(tmp_path, f"run --system {system} --seed 1"), tmp_path / "latest")
+def test_a_generated_run_does_not_fail_the_run(system: str, tmp_path: Path) -> None:
+    assert_not_blamed(run_and_check(tmp_path, f"run --system {system} --seed 1"), tmp_path / "latest")
 
 
 @pytest.mark.catalog
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_the_common_faults_do_not_accuse(system: str, tmp_path: Path) -> None:
-    assert_not_accused(judge(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system}"), tmp_path / "latest")
+def test_the_common_faults_do_not_fail_the_run(system: str, tmp_path: Path) -> None:
+    assert_not_blamed(run_and_check(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system}"), tmp_path / "latest")
 
 
 @pytest.mark.catalog
 @pytest.mark.parametrize(
-    ("system", "setting", "promise"),
+    ("system", "setting", "guarantee"),
     [
         ("mongodb", "w=1", "durability"),
         ("mongodb", "read_concern=local", "linearizable-reads"),
@@ -101,10 +101,10 @@ def test_the_common_faults_do_not_accuse(system: str, tmp_path: Path) -> None:
         ("etcd", "reads=serializable", "linearizable"),
     ],
 )
-def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: str, tmp_path: Path) -> None:
-    broken = judge(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system} --set {setting}").broken
-    assert promise in broken
-    assert set(broken) <= {"durability", "linearizable-reads", "linearizable"}
+def test_a_weaker_setting_violates_a_guarantee(system: str, setting: str, guarantee: str, tmp_path: Path) -> None:
+    violated = run_and_check(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system} --set {setting}").violated
+    assert guarantee in violated
+    assert set(violated) <= {"durability", "linearizable-reads", "linearizable"}
 
 
 @pytest.mark.catalog
@@ -112,6 +112,6 @@ def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: s
 def test_a_deposed_primary_of_mongodb_serves_local_reads(read_concern: str, is_stale: bool, tmp_path: Path) -> None:
     schedule = ROOT / "examples/deposed-leaders.json"
     settings = f"--set read_concern={read_concern} --set read_preference=primary"
-    verdict = judge(tmp_path, f"run --system mongodb {settings} --schedule {schedule}")
-    assert ("linearizable-reads" in verdict.broken) is is_stale
-    assert is_stale or not verdict.broken
+    verdict = run_and_check(tmp_path, f"run --system mongodb {settings} --schedule {schedule}")
+    assert ("linearizable-reads" in verdict.violated) is is_stale
+    assert is_stale or not verdict.violated

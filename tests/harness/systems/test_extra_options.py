@@ -29,8 +29,8 @@ def system(name: str, *changes: str) -> System:
     return registry.create(name, settings(name, *changes), THREE)
 
 
-def bound_s(system: System) -> float:
-    return next(claim.bound_s for claim in system.profile().claims if claim.promise == "convergence")
+def deadline_s(system: System) -> float:
+    return next(spec.deadline_s for spec in system.profile().guarantees if spec.guarantee == "convergence")
 
 
 @pytest.mark.parametrize(
@@ -109,11 +109,11 @@ def test_pysyncobj_gets_the_options_that_its_release_knows() -> None:
         ("pysyncobj", (), 13, 120),
     ],
 )
-def test_bounds_and_the_length_of_a_run_follow_from_the_timeouts(
+def test_deadlines_and_the_length_of_a_run_follow_from_the_timeouts(
     name: str, changes: tuple[str, ...], convergence_s: float, run_s: float
 ) -> None:
     configured = system(name, *changes)
-    assert (bound_s(configured), configured.profile().timing.run_s) == (convergence_s, run_s)
+    assert (deadline_s(configured), configured.profile().timing.run_s) == (convergence_s, run_s)
 
 
 def test_each_host_runs_its_own_release_of_etcd() -> None:

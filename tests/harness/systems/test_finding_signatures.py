@@ -24,7 +24,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.next_steps import known_finding
 from onethrone.harness.systems.finding_signatures import Run
-from tests.checker.story import SETTINGS, Story
+from tests.checker.history_builder import SETTINGS, HistoryBuilder
 from tests.support.paths import RECORDED
 
 SECOND_NS = 10**9
@@ -40,8 +40,8 @@ def recorded(name: str, folder: Path, *edits: tuple[str, str]) -> Run:
     return Run(check(folder), Timeline.of(read(folder)))
 
 
-def written(story: Story, folder: Path) -> Run:
-    return Run(story.check(folder), Timeline.of(story.ops))
+def written(builder: HistoryBuilder, folder: Path) -> Run:
+    return Run(builder.check(folder), Timeline.of(builder.ops))
 
 
 def title_of(run: Run) -> str | None:
@@ -112,7 +112,7 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
         "the winner had not stored the new epoch": states("n3", 10, 18.88, current_epoch=1),
     },
     "unsynced-epoch": {
-        "a kill lost the epoch": fault("f2", kind="kill"),
+        "a kill lost the epoch": fault("f2", type="kill"),
         "the cut took another file": fault("f2", evidence={"n1": {"lost_files": 1, "files": ["version-2/log.1"]}}),
         "another server lost the epoch": violations("epoch-not-stored", servers=["n2"]),
         "another epoch was lost": violations("epoch-not-stored", numbers={"epoch": 1}),
@@ -120,8 +120,8 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
     },
     "backoff": {
         "TCP had not backed off": fault("f1", stop_evidence={}),
-        "no leader came after TCP's retry": violations("no-leader", numbers={"bound_s": 9, "recovered_s": 95}),
-        "no leader ever came": violations("no-leader", numbers={"bound_s": 9}),
+        "no leader came after TCP's retry": violations("no-leader", numbers={"deadline_s": 9, "recovered_s": 95}),
+        "no leader ever came": violations("no-leader", numbers={"deadline_s": 9}),
     },
     "out-of-order": {
         "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
@@ -145,7 +145,7 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
 
 
 @pytest.mark.parametrize("name", OTHER_CAUSES)
-def test_the_same_damage_with_another_cause_is_no_known_bug(name: str, tmp_path: Path) -> None:
+def test_the_same_impact_with_another_cause_is_no_known_bug(name: str, tmp_path: Path) -> None:
     original = recorded(name, tmp_path)
     assert title_of(original) is not None
     for label, change in OTHER_CAUSES[name].items():
@@ -162,20 +162,20 @@ def test_a_bug_is_not_named_in_a_release_in_which_it_was_never_seen(
     assert (title_of(run) is not None) == is_known
 
 
-def add(run: Run, promise: str, code: str, servers: list[str], at_s: float, **fields: Any) -> None:
-    violation = Violation(promise, "", [1, 2], servers, [], round(at_s * 1e9), code=code, **fields)
-    run.verdict.results.append(Result(promise, False, [violation]))
+def add(run: Run, guarantee: str, code: str, servers: list[str], at_s: float, **fields: Any) -> None:
+    violation = Violation(guarantee, "", [1, 2], servers, [], round(at_s * 1e9), code=code, **fields)
+    run.verdict.results.append(Result(guarantee, False, [violation]))
 
 
-@pytest.mark.parametrize(("epoch", "other_promise"), [(2, ""), (3, "stored")])
+@pytest.mark.parametrize(("epoch", "other_guarantee"), [(2, ""), (3, "stored")])
 def test_two_leaders_follow_from_a_power_cut_only_in_the_epoch_that_it_took(
-    epoch: int, other_promise: str, tmp_path: Path
+    epoch: int, other_guarantee: str, tmp_path: Path
 ) -> None:
     run = recorded("unsynced-epoch", tmp_path)
     add(run, "unique-leader", "two-leaders", ["n2", "n3"], 20, numbers={"epoch": epoch}, severity="critical")
     finding = known_finding(run.verdict, run.timeline)
     assert finding is not None
-    assert ("power cut" in finding.title, finding.other_promise) == (True, other_promise)
+    assert ("power cut" in finding.title, finding.other_guarantee) == (True, other_guarantee)
 
 
 def test_writes_that_were_lost_long_after_a_forgotten_term_are_not_put_down_to_it(tmp_path: Path) -> None:
@@ -183,12 +183,12 @@ def test_writes_that_were_lost_long_after_a_forgotten_term_are_not_put_down_to_i
     later_writes_are_lost(run)
     finding = known_finding(run.verdict, run.timeline)
     assert finding is not None
-    assert finding.other_promise not in ("", "durability")
+    assert finding.other_guarantee not in ("", "durability")
 
 
 def test_errors_of_a_known_bug_do_not_explain_a_failure(tmp_path: Path) -> None:
     run = recorded("hung-sync", tmp_path)
-    add(run, "takeover", "no-takeover", ["n4"], 45)
+    add(run, "failover", "failover-timeout", ["n4"], 45)
     assert title_of(Run(msgspec.structs.replace(run.verdict, valid=False), run.timeline)) is None
 
 
@@ -199,7 +199,7 @@ def test_errors_of_a_known_bug_do_not_explain_a_failure(tmp_path: Path) -> None:
 def test_nats_votes_twice_only_for_the_vote_that_it_did_not_store(
     server: str, group: str, epoch: int, is_known: bool, tmp_path: Path
 ) -> None:
-    run = written(Story(system="nats", settings=SETTINGS | {"version": "2.9.10"}), tmp_path)
+    run = written(HistoryBuilder(system="nats", settings=SETTINGS | {"version": "2.9.10"}), tmp_path)
     add(run, "stored", "vote-not-stored", ["n1"], 5, group="a", numbers={"epoch": 7})
     add(run, "votes", "double-vote", [server], 6, group=group, numbers={"epoch": epoch})
     assert title_of(run) == ("NATS 2.9.10 elects two leaders in a term" if is_known else None)
@@ -213,8 +213,8 @@ def test_nats_votes_twice_only_for_the_vote_that_it_did_not_store(
 def test_only_new_members_that_are_a_bare_majority_count_themselves_twice(
     servers: list[str], is_known: bool, tmp_path: Path
 ) -> None:
-    story = Story(system="pysyncobj", settings=SETTINGS | {"version": "0.3.7"})
-    run = written(story, tmp_path)
+    builder = HistoryBuilder(system="pysyncobj", settings=SETTINGS | {"version": "0.3.7"})
+    run = written(builder, tmp_path)
     for host in ("n2", "n3"):
         run.timeline.roster.changes[host] = RecordedChange(Reconfigure(host, "add-voter", host), 1, SECOND_NS, "ok")
     add(run, "convergence", "no-leader", servers, 9, since=5 * SECOND_NS)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -20,12 +20,12 @@ FAST = {
 }
 
 
-def steps_of_valid_run(system: str, schedule: Path, seed: int, results: Path) -> list[tuple[str, str]]:
+def steps_of_passed_run(system: str, schedule: Path, seed: int, results: Path) -> list[tuple[str, str]]:
     """The outcome and the action of each step."""
     arguments = ["--system", system, "--hosts", "lab:3", "--seed", str(seed)]
     arguments += [word for setting in FAST[system] for word in ("--set", setting)]
     result = onethrone("run", *arguments, "--schedule", schedule, "--results", results, timeout_s=800)
-    assert_valid_unless_starved(result, results)
+    assert_passed_unless_starved(result, results)
     ops = [op for op in read(latest_run(results)) if op.f == "reconfigure" and op.type != "invoke"]
     return [(op.type, op.value["action"]) for op in ops]
 
@@ -33,16 +33,16 @@ def steps_of_valid_run(system: str, schedule: Path, seed: int, results: Path) ->
 @pytest.mark.members
 def test_an_observer_is_promoted_and_replaces_the_leader_of_zookeeper(tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.toml"
-    schedule.write_text('fault = [{ kind = "replace-member", targets = "leader", join = "learner" }]')
-    steps = steps_of_valid_run("zookeeper", schedule, 1, tmp_path / "results")
+    schedule.write_text('fault = [{ type = "replace-member", targets = "leader", join = "learner" }]')
+    steps = steps_of_passed_run("zookeeper", schedule, 1, tmp_path / "results")
     assert steps == [("ok", "add-learner"), ("ok", "promote"), ("ok", "remove")]
 
 
 @pytest.mark.members
 def test_the_server_that_made_an_ovsdb_cluster_joins_it_again_with_empty_data(tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.toml"
-    schedule.write_text('fault = [{ kind = "replace-member", targets = "n1", onto = "same" }]')
-    assert steps_of_valid_run("ovsdb", schedule, 1, tmp_path / "results") == [("ok", "remove"), ("ok", "add-voter")]
+    schedule.write_text('fault = [{ type = "replace-member", targets = "n1", onto = "same" }]')
+    assert steps_of_passed_run("ovsdb", schedule, 1, tmp_path / "results") == [("ok", "remove"), ("ok", "add-voter")]
 
 
 @pytest.mark.members
@@ -52,5 +52,5 @@ def test_the_server_that_made_an_ovsdb_cluster_joins_it_again_with_empty_data(tm
 def test_members_change_under_kills_and_partitions(
     system: str, name: str, count: int, seed: int, tmp_path: Path
 ) -> None:
-    steps = steps_of_valid_run(system, ROOT / f"examples/schedules/members-{name}.toml", seed, tmp_path)
+    steps = steps_of_passed_run(system, ROOT / f"examples/schedules/members-{name}.toml", seed, tmp_path)
     assert sorted(steps) == [("ok", "add-voter")] * count + [("ok", "remove")] * count

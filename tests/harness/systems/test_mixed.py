@@ -24,9 +24,9 @@ from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import (
     Ensemble,
     Features,
+    GuaranteeSpec,
     Node,
     Profile,
-    PromiseClaim,
     ServerPort,
     Timing,
 )
@@ -86,30 +86,32 @@ def test_where_one_system_is_left_it_is_that_system_itself() -> None:
     assert system_name(Plan(hosts=HostsPlan(make="lab:3", systems=everywhere))) == "zookeeper"
 
 
-def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    claims = (
-        PromiseClaim("convergence", "within", 2.0, "short"),
-        PromiseClaim("stepping-down", "reported", 90.0, "long", why="it never does"),
+def test_the_weakest_guarantee_counts_with_the_longest_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    guarantees = (
+        GuaranteeSpec("convergence", "within", 2.0, "short"),
+        GuaranteeSpec("stepping-down", "reported", 90.0, "long", why="it never does"),
     )
     features = Features(groups=True, protocol=PROTOCOL)
-    monkeypatch.setattr(Other, "changes", {"claims": claims, "timing": Timing(detect_s=7.0), "features": features})
+    monkeypatch.setattr(
+        Other, "changes", {"guarantees": guarantees, "timing": Timing(detect_s=7.0), "features": features}
+    )
     profile = mixed.create("zookeeper", {"n1": OTHER}, ZooKeeperSettings(), THREE).profile()
-    actual = {claim.promise: claim for claim in profile.claims}
-    ours = {claim.promise: claim for claim in ZooKeeperSettings().bounds()}
+    actual = {spec.guarantee: spec for spec in profile.guarantees}
+    ours = {spec.guarantee: spec for spec in ZooKeeperSettings().deadlines()}
     assert actual["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
-    assert actual["stepping-down"] == claims[1]
+    assert actual["stepping-down"] == guarantees[1]
     assert actual["evidence"].kind == "reported", "what one system is silent about is judged, unless another reports it"
     assert (profile.timing.detect_s, profile.features.observers, profile.features.groups) == (7.0, False, True)
 
 
-def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    claims = (
-        PromiseClaim("convergence", "reported", 2.0, "short", why="it cannot know"),
-        PromiseClaim("stepping-down"),
+def test_a_system_that_only_reports_takes_the_longest_deadline_of_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    guarantees = (
+        GuaranteeSpec("convergence", "reported", 2.0, "short", why="it cannot know"),
+        GuaranteeSpec("stepping-down"),
     )
-    monkeypatch.setattr(Other, "changes", {"claims": claims})
-    actual = {c.promise: c for c in mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
-    longest = ZooKeeper.Settings().bounds()[0]
+    monkeypatch.setattr(Other, "changes", {"guarantees": guarantees})
+    actual = {c.guarantee: c for c in mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile().guarantees}
+    longest = ZooKeeper.Settings().deadlines()[0]
     assert actual["convergence"] == replace(longest, kind="reported", why="it cannot know")
 
 
@@ -247,7 +249,7 @@ def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> Non
     history = tmp_path / "history.jsonl"
     history.write_text("\n".join([json.dumps(run), *lines[1:]]) + "\n", encoding="utf-8")
     verdict = check(history)
-    (violation,) = [v for v in verdict.violations if v.promise == "unique-leader"]
+    (violation,) = [v for v in verdict.violations if v.guarantee == "unique-leader"]
     assert "(Onethrone" in violation.message
     assert violation.message in verdict.summary
     assert verdict.to_dict()["run"]["systems"]["n1"] == "ZooKeeper 3.8.0"

@@ -128,11 +128,13 @@ def test_a_server_may_tell_its_release_itself() -> None:
 )
 def test_unreadable_settings_stop_a_first_boot(version: str, beginning: str) -> None:
     logs, path = etcd_logs(version), Path("compose.yaml")
-    keys = Recognized(["kv1"], "etcd", AssumedTable(no_bounds="KeyError: 'timeout'", unreadable=True))
+    keys = Recognized(["kv1"], "etcd", AssumedTable(no_deadlines="KeyError: 'timeout'", unreadable=True))
     with pytest.raises(UsageError, match="KeyError: 'timeout'") as error, document.blaming_old_releases(logs):
         document.require_settings(keys, SystemFile(), path, logs, [])
     assert str(error.value).startswith(beginning)
-    document.require_settings(keys, SystemFile(claims={"convergence": "30s"}), path, logs, [])  # as the error advises
+    document.require_settings(
+        keys, SystemFile(guarantees={"convergence": "30s"}), path, logs, []
+    )  # as the error advises
 
 
 def test_a_system_file_needs_a_version_number(tmp_path: Path) -> None:

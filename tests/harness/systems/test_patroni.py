@@ -16,7 +16,7 @@ from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
 from onethrone.harness.systems.reports import ReportedError
-from tests.harness.systems.excerpts import story
+from tests.harness.systems.excerpts import states_of
 from tests.support.paths import ROOT
 
 ENSEMBLE = Ensemble({"n1": Node("n1", 1), "n2": Node("n2", 2)})
@@ -36,7 +36,7 @@ def attached(settings: dict[str, Any]) -> Profile:
 
 
 @pytest.mark.parametrize(
-    ("mode", "commit", "claim", "replicas_required"),
+    ("mode", "commit", "spec_kind", "replicas_required"),
     [
         ("off", "on", "reported", 0),
         ("on", "on", "reported", 0),
@@ -46,11 +46,11 @@ def attached(settings: dict[str, Any]) -> Profile:
         ("strict", "local", "reported", 0),
     ],
 )
-def test_only_strict_mode_with_flushed_commits_claims_no_loss(
-    mode: str, commit: str, claim: str, replicas_required: int
+def test_only_strict_mode_with_flushed_commits_guarantees_no_loss(
+    mode: str, commit: str, spec_kind: str, replicas_required: int
 ) -> None:
     own = profile(synchronous_mode=mode, synchronous_commit=commit)
-    assert [each.kind for each in own.claims if each.promise == "durability"] == [claim]
+    assert [each.kind for each in own.guarantees if each.guarantee == "durability"] == [spec_kind]
     assert own.replication is not None
     assert (own.replication.synchronous, own.replication.replicas_required) == (mode != "off", replicas_required)
 
@@ -65,7 +65,7 @@ def test_only_strict_mode_with_flushed_commits_claims_no_loss(
         ("ttl_s", 5.0),
     ],
 )
-def test_a_setting_from_which_a_wrong_claim_would_follow_is_refused(name: str, value: object) -> None:
+def test_a_setting_from_which_a_wrong_guarantee_would_follow_is_refused(name: str, value: object) -> None:
     with pytest.raises(UsageError, match=f"{name}: needs"):
         profile(**{name: value})
 
@@ -86,15 +86,15 @@ def test_standbys_that_postgresql_names_itself_are_required(
     assert replication.replicas_required == required
 
 
-def test_the_bound_follows_the_timeouts() -> None:
-    claims = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).claims
-    assert [each.bound_s for each in claims if each.promise == "convergence"] == [111]
+def test_the_deadline_follows_the_timeouts() -> None:
+    guarantees = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).guarantees
+    assert [each.deadline_s for each in guarantees if each.guarantee == "convergence"] == [111]
 
 
 def test_a_promotion_is_one_leadership() -> None:
     """The log has Patroni's "updated leader lock during promote"."""
     assert "during promote" in Path(__file__).with_name("catalog_logs").joinpath("patroni.log").read_text()
-    assert [state for state in story("patroni") if state.startswith("LEADING")] == ["LEADING n2 8"]
+    assert [state for state in states_of("patroni") if state.startswith("LEADING")] == ["LEADING n2 8"]
 
 
 def test_the_logs_of_a_first_boot_or_an_incident_are_read_by_the_lines_of_patroni() -> None:
@@ -109,7 +109,7 @@ def example(monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.containers
-def test_the_database_is_the_likely_subject_before_a_first_boot(example: Path) -> None:
+def test_the_database_is_the_likely_cluster_under_test_before_a_first_boot(example: Path) -> None:
     services = registry.create(str(example), None, Ensemble({})).profile().services
     assert [service.startup.name for service in services] == ["etcd", "haproxy"]
 

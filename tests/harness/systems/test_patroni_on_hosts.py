@@ -14,16 +14,16 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from tests.harness.systems.compose.runs import RESULTS, elsewhere, members, run, run_op, write
 from tests.support import conda_images, images, patroni
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT
 
 __all__ = ["elsewhere"]
 pytestmark = [pytest.mark.lab, pytest.mark.pypi, pytest.mark.timeout(1500)]
 
 SECRET = "Zq8vX2mK7pLw4"
-KILL_PRIMARY = '[[fault]]\nkind = "kill"\ntargets = "leader"\nuntil = "converged"\n'
+KILL_PRIMARY = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 ISOLATE_PRIMARY = KILL_PRIMARY.replace("kill", "partition")
-FREEZE_PATRONI = '[[fault]]\nkind = "pause"\ntargets = "leader"\nprocess = "patroni"\nfor = "45s"\n'
+FREEZE_PATRONI = '[[fault]]\ntype = "pause"\ntargets = "leader"\nprocess = "patroni"\nfor = "45s"\n'
 
 
 def cost_of(schedule: str, system: str = "compose.yaml") -> FailoverCost:
@@ -32,7 +32,7 @@ def cost_of(schedule: str, system: str = "compose.yaml") -> FailoverCost:
     hosts = () if system.endswith(".yaml") else ("--hosts", "lab:2")
     result = onethrone("run", "--system", system, "--schedule", "schedule.toml", *hosts, timeout_s=900)
     print(result.stderr, result.stdout)
-    assert_valid_unless_starved(result, RESULTS)
+    assert_passed_unless_starved(result, RESULTS)
     assert [path for path in RESULTS.rglob("*") if path.is_file() and SECRET.encode() in path.read_bytes()] == []
     cost = check(latest_run(RESULTS)).failover_cost
     assert cost is not None
@@ -78,18 +78,18 @@ def test_the_example_is_written_to_through_its_proxy(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.compose
-def test_a_primary_that_no_replica_may_replace_is_invalid() -> None:
+def test_a_primary_that_no_replica_may_replace_fails() -> None:
     configurations = servers({"etcd3": {"hosts": "dcs1:2379,dcs2:2379,dcs3:2379"}})
     configurations["pg2"]["tags"] = {"failover_priority": 0}
     write_inline(configurations, patroni.etcd_services(str(images.etcd().archive()), 3))
     result = run(KILL_PRIMARY)
     print(result.stderr, result.stdout)
     assert result.returncode == 1
-    assert "convergence" in check(latest_run(RESULTS)).broken
+    assert "convergence" in check(latest_run(RESULTS)).violated
 
 
 @pytest.mark.compose
-def test_spilo_with_zookeeper_on_other_ports_claims_no_loss_in_strict_mode() -> None:
+def test_spilo_with_zookeeper_on_other_ports_guarantees_no_loss_in_strict_mode() -> None:
     dcs = patroni.TIMEOUTS | {"synchronous_mode": True, "synchronous_mode_strict": True}
     variables = {"ZOOKEEPER_HOSTS": "'keeper:2181'", "PGPASSWORD_SUPERUSER": "${DB_PASSWORD}", "PGPORT": "5544"}
     variables |= {"APIPORT": "8118", "SPILO_CONFIGURATION": json.dumps({"bootstrap": {"dcs": dcs}})}

@@ -17,12 +17,12 @@ from onethrone.harness.hosts.provision.lab import Lab
 from tests.harness.runs import attached_zookeeper as attached
 from tests.support import images
 from tests.support.injectors import wait_for
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, on_host, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, on_host, onethrone
 
 pytestmark = [pytest.mark.lab, pytest.mark.catalog, pytest.mark.timeout(1200)]
 
 RESULTS = Path("results")
-KILL = '[[fault]]\nkind = "kill"\ntargets = "leader"\nuntil = "converged"\n'
+KILL = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 ISOLATE = KILL.replace("kill", "partition")
 HOME = "/run/theirs"
 ATTACH = f'pid_file = "{HOME}/pid"\nstart = "sh {HOME}/start"\nlog = "{HOME}/log"'
@@ -47,7 +47,7 @@ def run_compose(services: dict[str, Any], schedule: str) -> tuple[str, dict[str,
     Path("compose.yaml").write_text(json.dumps({"services": services}))
     Path("schedule.toml").write_text(schedule)
     result = onethrone("run", "--system", "compose.yaml", "--schedule", "schedule.toml", timeout_s=900)
-    assert_valid_unless_starved(result, RESULTS)
+    assert_passed_unless_starved(result, RESULTS)
     first, *ops = read(latest_run(RESULTS))
     assert any(op.f == "create" and op.type == "ok" for op in ops)
     assert len({op.process for op in ops if op.f == "state" and op.value["established"]}) > 1
@@ -69,7 +69,7 @@ def run_attached(lab: Lab, system: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("has_job", [False, True], ids=["formed by hand", "formed by a job"])
-def test_one_shard_of_a_compose_file_is_the_subject(served: images.Registry, has_job: bool) -> None:
+def test_one_shard_of_a_compose_file_is_the_cluster_under_test(served: images.Registry, has_job: bool) -> None:
     image, ports = served.push(images.redis(), "cache"), {f"r{n}": 7000 + n for n in range(1, 7)}
     secret = "--requirepass open-sesame --masterauth open-sesame"
     services = {name: {"image": image, "command": f"{REDIS} {secret} --port {port}"} for name, port in ports.items()}
@@ -109,7 +109,7 @@ def test_rabbitmq_servers_that_wait_to_be_clustered_get_a_queue(served: images.R
     assert 95 <= run["bounds"]["convergence_s"] <= 98, "from the default net_ticktime of 60 s"
 
 
-def test_an_attached_rabbitmq_is_judged_by_a_queue_of_its_own(tmp_path: Path) -> None:
+def test_an_attached_rabbitmq_is_checked_by_a_queue_of_its_own(tmp_path: Path) -> None:
     with Lab.up(3, tmp_path / "lab") as lab:
         nodes = [f"rabbit@{address}" for address in lab.hosts.values()]
         queue = {"name": "orders", "vhost": "shop", "durable": True, "arguments": {"x-queue-type": "quorum"}}

@@ -48,7 +48,7 @@ def test_a_vote_counts_when_the_next_line_shows_that_it_is_stored() -> None:
     assert (reported.granted, reported.extra["accepted_epoch"]) == (GrantedEpoch(2, N3), 2)
 
 
-def test_a_follower_that_names_its_old_leader_with_the_new_term_accuses_nobody() -> None:
+def test_a_follower_that_names_its_old_leader_with_the_new_term_blames_nobody() -> None:
     """Ra does so for a moment after a vote."""
     old, new = of_q1(
         f"detected a new leader {{'%2F_q1','{N1}'}} in term 2", f"detected a new leader {{'%2F_q1','{N3}'}} in term 2"

@@ -17,7 +17,7 @@ QUEUES = 3
 SCHEDULE = {
     **{"schema": 2, "seed": 1, "servers": 3, "calm_s": 1.0, "majority_at_s": 13.0, "everyone_at_s": 14.0},
     "duration_s": 15.0,
-    "faults": [{"id": "f1", "kind": "pause", "at_s": 1.0, "for_s": 11.0, "targets": "leader"}],
+    "faults": [{"id": "f1", "type": "pause", "at_s": 1.0, "for_s": 11.0, "targets": "leader"}],
 }
 PLAN = f"""
 [system.rabbitmq-queues]
@@ -57,7 +57,7 @@ def run(environment: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -
     return folder / "results" / "latest"
 
 
-def test_each_queue_elects_a_new_leader_and_nobody_is_accused(run: Path) -> None:
+def test_each_queue_elects_a_new_leader_and_nobody_is_blamed(run: Path) -> None:
     verdict = json.loads((run / "results.json").read_text())
     assert verdict["valid"] is not False, verdict["summary"]  # a busy machine may prove too little
     ops = list(read(run))

@@ -19,48 +19,48 @@ NAME = "tests.toys.claimant:Claimant"
 
 
 @pytest.fixture(scope="module")
-def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+def checked_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     return run(tmp_path_factory.mktemp("claimant"), 0, "--system", NAME, "--time-limit", "26")
 
 
-def test_it_comes_to_a_verdict_and_is_spoken_of_in_its_own_words(judged: dict[str, Any]) -> None:
-    assert judged["valid"] is not False
-    assert sum(judged["counts"]["faults_verified"].values()) >= 3
-    assert "leads term " in judged["progress"]
-    assert "leads epoch " not in judged["progress"]
-    folder = Path(judged["run"])
+def test_it_comes_to_a_verdict_and_is_spoken_of_in_its_own_words(checked_run: dict[str, Any]) -> None:
+    assert checked_run["valid"] is not False
+    assert sum(checked_run["counts"]["faults_verified"].values()) >= 3
+    assert "leads term " in checked_run["progress"]
+    assert "leads epoch " not in checked_run["progress"]
+    folder = Path(checked_run["run"])
     assert folder.parent.name == "claimant"
     assert f'[system."{NAME}"]\nport = 7000\n' in (folder / "plan.toml").read_text()
     assert all((folder / host / "vote.json").stat().st_size for host in ("n1", "n2", "n3"))
 
 
-def test_its_own_ids_become_servers_of_the_history(judged: dict[str, Any]) -> None:
-    ops = list(read(Path(judged["run"])))
+def test_its_own_ids_become_servers_of_the_history(checked_run: dict[str, Any]) -> None:
+    ops = list(read(Path(checked_run["run"])))
     states = [op.value for op in ops if op.f == "state"]
     assert {state["leader"] for state in states if state["role"] == "FOLLOWING"} <= {1, 2, 3}
     assert all(state["leader"] == state["sid"] for state in states if state["established"])
 
 
-def test_without_clients_durability_is_not_judged_and_the_report_says_so(judged: dict[str, Any]) -> None:
-    folder = Path(judged["run"])
+def test_without_clients_durability_is_not_checked_and_the_report_says_so(checked_run: dict[str, Any]) -> None:
+    folder = Path(checked_run["run"])
     results = json.loads((folder / "results.json").read_text())["results"]
-    assert not results["durability"]["judged"]
-    assert results["unique-leader"]["judged"]
+    assert not results["durability"]["checked"]
+    assert results["unique-leader"]["checked"]
     assert "not judged: claimant has no client that could write and read" in (folder / "report.html").read_text()
-    assert "durability" in judged["untestable"]["promises"]
-    assert "acknowledged" not in judged["summary"]
+    assert "durability" in checked_run["untestable"]["guarantees"]
+    assert "acknowledged" not in checked_run["summary"]
     assert not [op for op in read(folder) if isinstance(op.process, int)]
 
 
-def test_a_kind_of_fault_that_makes_no_sense_for_it_is_never_drawn(judged: dict[str, Any]) -> None:
-    assert "clock" not in judged["counts"]["faults_verified"]
+def test_a_fault_type_that_makes_no_sense_for_it_is_never_generated(checked_run: dict[str, Any]) -> None:
+    assert "clock" not in checked_run["counts"]["faults_verified"]
 
 
 def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(tmp_path: Path) -> None:
     """Each server leads with its own vote alone, and all are cut off from each other."""
-    cut = Fault("f1", "partition", at_s=2.0, for_s=4.0, shape="shatter")
+    partition = Fault("f1", "partition", at_s=2.0, for_s=4.0, shape="shatter")
     Schedule(
-        seed=1, servers=3, duration_s=7.5, warm_up_s=1.0, majority_at_s=6.5, full_recovery_at_s=7.0, faults=(cut,)
+        seed=1, servers=3, duration_s=7.5, warm_up_s=1.0, majority_at_s=6.5, full_recovery_at_s=7.0, faults=(partition,)
     ).save(tmp_path / "cut.json")
     (tmp_path / "plan.toml").write_text(
         f'[system."{NAME}"]\nvotes = 1\n[time]\nstart_s = "1m"\n[nemesis]\nschedule = "cut.json"\n'
@@ -68,8 +68,8 @@ def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(t
     result = run(tmp_path, 1, "--plan", str(tmp_path / "plan.toml"))
     assert result["valid"] is False
     assert "unique-leader" in result["summary"]
-    bounds = next(iter(read(Path(result["run"])))).value["bounds"]
-    assert bounds == {"convergence_s": 6.0, "stepping_down_s": 2.5, "boot_s": 15.0, "detection_s": 0.6}
+    deadlines = next(iter(read(Path(result["run"])))).value["bounds"]
+    assert deadlines == {"convergence_s": 6.0, "stepping_down_s": 2.5, "boot_s": 15.0, "detection_s": 0.6}
 
 
 def test_a_mistake_in_a_plug_in_ends_the_run_with_a_verdict_that_names_it(tmp_path: Path) -> None:

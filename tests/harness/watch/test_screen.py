@@ -141,9 +141,9 @@ def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(s
     terminal.until(lambda: terminal.shows("creating hosts"), "a line is logged before the history begins")
     staged.begin()
     staged.append("controller", "info", "phase", {"phase": "storm"})
-    cut = {"fault": "f1", "step": "start", "hosts": ["n1", "n2"], "targets": ["n1"], "effects": []}
-    staged.append("nemesis", "invoke", "partition", cut)
-    staged.append("nemesis", "ok", "partition", cut | {"evidence": {"n1": 1}})
+    partition = {"fault": "f1", "step": "start", "hosts": ["n1", "n2"], "targets": ["n1"], "effects": []}
+    staged.append("nemesis", "invoke", "partition", partition)
+    staged.append("nemesis", "ok", "partition", partition | {"evidence": {"n1": 1}})
     staged.append("n2", "info", "stopped", {"how": "SIGKILL"})
     staged.append(0, "invoke", "create", 1)
     staged.append(0, "ok", "create", 1)

@@ -219,7 +219,7 @@ def test_a_fault_that_would_hit_nothing_fails_before_the_kill(
     assert (type(refusal.value), injector.events) == (Refused, [])
 
 
-def test_too_much_data_leaves_the_fault_in_doubt_and_the_data_alone(
+def test_too_much_data_leaves_the_fault_uncertain_and_the_data_alone(
     injector: Injector, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(data_files, "BYTES_MAX", 10)

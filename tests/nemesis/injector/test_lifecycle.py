@@ -168,7 +168,7 @@ def test_a_fault_that_did_not_begin_does_not_begin_with_the_next_one(one: Ensemb
     assert "f1 " not in one.sh("n1", "nft list ruleset")
 
 
-def test_a_cut_that_could_not_be_undone_is_undone_when_it_is_asked_for_again(one: Ensemble) -> None:
+def test_a_partition_that_could_not_be_undone_is_undone_when_it_is_asked_for_again(one: Ensemble) -> None:
     one.ask("n1", "net", fault="f1", links=DROP)
     with without_nft(one):
         one.refused("n1", "undo-all")

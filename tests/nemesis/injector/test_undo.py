@@ -23,7 +23,7 @@ from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import resolver
-from onethrone.nemesis.injector.network.names import Names
+from onethrone.nemesis.injector.network.dns_control import DnsControl
 from onethrone.nemesis.injector.operations import Operations
 from onethrone.nemesis.injector.server.processes import Operation
 from tests.support.injectors import wait_for
@@ -203,7 +203,7 @@ def test_no_undo_of_a_dns_fault_succeeds_while_the_resolver_is_silent(
     monkeypatch.setattr(DEADLINES, "slowness", 0.002)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind((resolver.ADDRESS, 0))
-        names = Names(str(tmp_path), silent.getsockname()[1])
+        names = DnsControl(str(tmp_path), silent.getsockname()[1])
         names.claim()
         records = {"names": {"db": ["n1"]}, "addresses": {"n1": "10.42.0.1"}}
         fault = {"hosts": ["n1"], "answer": "nxdomain"}

@@ -287,7 +287,7 @@ def test_silent_connections_make_room_for_a_newcomer() -> None:
     run(main)
 
 
-def test_a_hung_up_peer_that_never_reads_is_cut_off_at_last() -> None:
+def test_a_hung_up_peer_that_never_reads_is_disconnected_at_last() -> None:
     async def main() -> None:
         async with world(tick_ms=300) as w:
             writer = await w.connect_saying(QUORUM, encode(QuorumPacket(PING, 0, None)))

@@ -85,7 +85,7 @@ def test_a_crash_between_any_two_effects_of_a_snapshot_sync_loses_nothing_that_w
     crashes = 0
     for point in range(30):
         world = SmallWorld(3)
-        world.promises.committed = list(history)
+        world.guarantees.committed = list(history)
         for sid, disk in disks.items():
             world.hosts[sid].disk = copy.deepcopy(disk)
         world.start(1)

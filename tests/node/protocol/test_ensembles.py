@@ -15,7 +15,7 @@ from onethrone.node.protocol.events import Durable, Report, TimerDue
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
 from onethrone.node.wire.messages import LEADING, LOOKING, OBSERVING
-from tests.node.chaos import CONVERGENCE_S, Storm
+from tests.node.chaos import CONVERGENCE_S, RandomFaultRun
 from tests.node.probe import txn, z
 from tests.node.world import SECOND, SmallWorld, established
 
@@ -68,7 +68,7 @@ def test_a_server_that_returns_joins_at_once_and_displaces_nobody() -> None:
     assert world.server(2).role == LEADING
 
 
-def test_a_server_that_was_cut_off_for_a_minute_joins_within_seconds_of_the_heal() -> None:
+def test_a_server_that_was_isolated_for_a_minute_joins_within_seconds_of_the_heal() -> None:
     """ZooKeeper's back-off reaches a minute (section 3.4): deviation."""
     world = established(5)
     world.isolate([1])
@@ -78,7 +78,7 @@ def test_a_server_that_was_cut_off_for_a_minute_joins_within_seconds_of_the_heal
     assert world.run_until(world.settled, 10) < 3
 
 
-def test_everybody_cut_from_everybody_for_a_minute_converges_within_seconds_of_the_heal() -> None:
+def test_everybody_isolated_for_a_minute_converges_within_seconds_of_the_heal() -> None:
     world = established(5)
     for sid in world.hosts:
         world.isolate([sid])
@@ -88,7 +88,7 @@ def test_everybody_cut_from_everybody_for_a_minute_converges_within_seconds_of_t
     assert world.run_until(world.settled, 10) < 4
 
 
-def test_a_majority_elects_while_the_old_leader_is_cut_off_and_it_steps_down() -> None:
+def test_a_majority_elects_while_the_old_leader_is_isolated_and_it_steps_down() -> None:
     world = established(5)
     world.isolate([5, 4])
     world.run_until(lambda: world.settled([1, 2, 3]), 5)
@@ -242,13 +242,13 @@ def test_a_copied_server_goes_on_exactly_as_the_original() -> None:
         assert twin == host.server
 
 
-def test_a_storm_is_a_function_of_its_seed() -> None:
+def test_a_generated_schedule_is_a_function_of_its_seed() -> None:
     runs = []
     for _ in range(2):
-        stormy = Storm(11)
-        stormy.world.trace = []
-        stormy.run()
-        runs.append(stormy.world.trace)
+        random_run = RandomFaultRun(11)
+        random_run.world.trace = []
+        random_run.run()
+        runs.append(random_run.world.trace)
     assert runs[0] == runs[1]
 
 

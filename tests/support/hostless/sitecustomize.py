@@ -19,7 +19,7 @@ def simulate_plan(folder: Path, results: Path, request: object) -> Any:
     from onethrone.harness.simulator.simulated_run import SimulatorSettings
 
     plan = read(folder / process.PLAN)
-    settings, parameters = SimulatorSettings(duration_s=35.0), SimulationParameters(kinds=plan.nemesis.kinds)
+    settings, parameters = SimulatorSettings(duration_s=35.0), SimulationParameters(fault_types=plan.nemesis.faults)
     recipe = RunRecipe(plan.seed or 0, 3, None, plan.ensemble.bug, settings, parameters)
     run, _ = recipe.run_and_save(results, folder.name)
     return exit_codes.of(run.valid), process.Ending()

@@ -50,7 +50,7 @@ def settings() -> None:
     if not name:
         answer: dict[str, Any] = {"votes": False}
     elif any(option(process, flag, "mode").startswith("require") for flag in ("tlsMode", "sslMode")):
-        answer = {"no_bounds": "its servers accept only TLS, which Onethrone's client for MongoDB does not use"}
+        answer = {"no_deadlines": "its servers accept only TLS, which Onethrone's client for MongoDB does not use"}
     else:
         answer = {"ports": mongod().ports, "client_port": mongod().ports[0], **of_replica_set()}
         answer.setdefault("settings", {})["replica_set"] = name

@@ -77,8 +77,8 @@ def serve(reads: str) -> None:
         except (OSError, http.client.HTTPException) as error:
             server.close()
             # A write that was sent may commit, even after "leadership lost".
-            in_doubt = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
-            print("info" if in_doubt else "fail", *str(error).split(), flush=True)
+            is_uncertain = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
+            print("info" if is_uncertain else "fail", *str(error).split(), flush=True)
 
 
 def address_of(agent: dict[str, Any]) -> str:

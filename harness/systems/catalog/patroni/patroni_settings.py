@@ -178,8 +178,8 @@ def answer() -> dict[str, Any]:
         "releases": releases(local),
         "eligible": not why,
         "decides": "raft.self_addr" in local,
-        "deciders": store_hosts(local),
-        "no_bounds": "it is a standby cluster, which has no primary" if is_standby else "",
+        "coordinators": store_hosts(local),
+        "no_deadlines": "it is a standby cluster, which has no primary" if is_standby else "",
         "no_clients": no_clients,
         "notes": [f"Patroni never promotes {local.get('name')}: {why}"] if why else [],
     }

@@ -81,8 +81,8 @@ def serve() -> None:
         try:
             print("ok", *answer(*line.split()), flush=True)
         except ERRORS as error:
-            in_doubt = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
-            print("info" if in_doubt else "fail", *str(error).split(), flush=True)
+            is_uncertain = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
+            print("info" if is_uncertain else "fail", *str(error).split(), flush=True)
 
 
 def ready() -> None:

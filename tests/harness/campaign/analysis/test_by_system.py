@@ -24,7 +24,7 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
 from onethrone.harness.campaign.planning.plan import Target
-from tests.checker.story import Story
+from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import counted_campaign, failing
 from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
@@ -40,10 +40,10 @@ def held(system: str, *election_ms: float) -> JobOutcome:
     for ms in election_ms:
         times.record(ms)
     covered = Coverage({"kill": {"leader": 1}}, elections={"kill": times})
-    return JobOutcome(valid=1, system=system, words=RAFT, coverage=covered)
+    return JobOutcome(passed=1, system=system, words=RAFT, coverage=covered)
 
 
-def broke(*codes: str, version: str = "0.3.14", seed: int = 7) -> JobOutcome:
+def violating(*codes: str, version: str = "0.3.14", seed: int = 7) -> JobOutcome:
     return msgspec.structs.replace(failing(*codes, system="pysyncobj", seed=seed), system=f"pysyncobj {version}")
 
 
@@ -54,57 +54,57 @@ def summary_of(folder: Path) -> dict[str, Any]:
 
 
 @pytest.fixture
-def night(tmp_path: Path) -> Path:
+def campaign(tmp_path: Path) -> Path:
     return counted_campaign(
         tmp_path / "night" / "1",
         TARGETS,
         ("etcd", held("etcd 3.4.23", *6 * [1000.0])),
-        ("old", broke("epoch-decreased")),
+        ("old", violating("epoch-decreased")),
         ("new", held("pysyncobj 0.3.16", 100.0)),
-        ("old", broke("epoch-decreased", "two-leaders", "lost-write", seed=9)),
+        ("old", violating("epoch-decreased", "two-leaders", "lost-write", seed=9)),
         ("old", held("pysyncobj 0.3.14")),
     )
 
 
-def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_damage(
-    night: Path, capsys: pytest.CaptureFixture[str]
+def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_impact(
+    campaign: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     headline = "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs. Committed values were lost in 1 of them."
-    summary = summary_of(night)
+    summary = summary_of(campaign)
     outputs = {
         "json": summary["summary"],
-        "page": texts('<span id="verdict">.*?</span>', (night / "report.html").read_text())[0],
-        "markdown": markdown.markdown(read_results(night)).removeprefix("## "),
-        "junit": next(ET.parse(night / "junit.xml").iter("failure")).attrib["message"],
-        "webhook": webhook.body(night, "end")["summary"],
+        "page": texts('<span id="verdict">.*?</span>', (campaign / "report.html").read_text())[0],
+        "markdown": markdown.markdown(read_results(campaign)).removeprefix("## "),
+        "junit": next(ET.parse(campaign / "junit.xml").iter("failure")).attrib["message"],
+        "webhook": webhook.body(campaign, "end")["summary"],
     }
     assert {name: text[: len(headline)] for name, text in outputs.items()} == dict.fromkeys(outputs, headline)
-    assert command(capsys, "check", night)[1].splitlines()[:2] == [
+    assert command(capsys, "check", campaign)[1].splitlines()[:2] == [
         "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs.",
         "  Failure g1  Committed values were lost.",
     ]
-    assert [(row["system"], row["verdict"], row["invalid"], row["runs"]) for row in summary["by_system"]] == [
-        ("pysyncobj 0.3.14", "invalid", 2, 3),
-        ("etcd 3.4.23", "valid", 0, 1),
-        ("pysyncobj 0.3.16", "valid", 0, 1),
+    assert [(row["system"], row["verdict"], row["failed"], row["runs"]) for row in summary["by_system"]] == [
+        ("pysyncobj 0.3.14", "failed", 2, 3),
+        ("etcd 3.4.23", "passed", 0, 1),
+        ("pysyncobj 0.3.16", "passed", 0, 1),
     ]
 
 
-def test_election_times_are_those_of_one_system_and_a_median_needs_samples(night: Path) -> None:
-    summary = summary_of(night)
+def test_election_times_are_those_of_one_system_and_a_median_needs_samples(campaign: Path) -> None:
+    summary = summary_of(campaign)
     assert [row["without_leader"] and row["without_leader"]["max_ms"] for row in summary["by_system"]] == [
         None, 1000, 100
     ]  # fmt: skip
-    elections = (night / "report.html").read_text().partition('id="elections"')[2].partition("<details")[0]
+    elections = (campaign / "report.html").read_text().partition('id="elections"')[2].partition("<details")[0]
     assert texts("<tr>.*?</tr>", elections.replace("</t", " </t"))[1:] == [
         "etcd 3.4.23 6 1.00 s 1.00 s",
         "pysyncobj 0.3.16 1 – 100 ms",
     ]
 
 
-def test_the_page_has_the_systems_words_and_nothing_of_what_did_not_run(night: Path) -> None:
-    report.write(night)
-    (text,) = texts("<body>.*</body>", (night / "report.html").read_text())
+def test_the_page_has_the_systems_words_and_nothing_of_what_did_not_run(campaign: Path) -> None:
+    report.write(campaign)
+    (text,) = texts("<body>.*</body>", (campaign / "report.html").read_text())
     assert "0 terms had a leader" in text
     assert [word for word in ("LOOKING", "simulat", "canary", "self-test", "not yet") if word in text] == []
 
@@ -129,51 +129,57 @@ def test_the_page_has_the_systems_words_and_nothing_of_what_did_not_run(night: P
 def test_violations_that_come_in_the_same_runs_are_one_failure_and_others_are_not(
     tmp_path: Path, runs: list[tuple[str, ...]], failures: list[tuple[str, int]]
 ) -> None:
-    night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", broke(*codes)) for codes in runs))
-    assert [(each["severity"], each["runs"]) for each in summary_of(night)["failures"]] == failures
+    campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", violating(*codes)) for codes in runs))
+    assert [(each["severity"], each["runs"]) for each in summary_of(campaign)["failures"]] == failures
 
 
 @pytest.mark.parametrize(
-    ("kinds", "complete", "failures"), [(["pause"], True, 2), (["stop", "pause"], True, 1), (["pause"], False, 1)]
+    ("fault_types", "complete", "failures"), [(["pause"], True, 2), (["stop", "pause"], True, 1), (["pause"], False, 1)]
 )
 def test_violations_whose_smallest_cases_need_other_faults_are_two_failures(
-    tmp_path: Path, kinds: list[str], complete: bool, failures: int
+    tmp_path: Path, fault_types: list[str], complete: bool, failures: int
 ) -> None:
-    runs = [broke("epoch-decreased", "two-leaders"), broke("two-leaders")]
+    runs = [violating("epoch-decreased", "two-leaders"), violating("two-leaders")]
     runs[0].failures[0].folder = "runs/h00001"
-    night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
-    cases = [{"promise": "epochs", "kinds": ["kill"]}, {"promise": "unique-leader", "kinds": kinds}]
-    with contextlib.closing(CampaignJournal(night)) as journal:
+    campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
+    cases = [
+        {"guarantee": "epochs", "fault_types": ["kill"]},
+        {"guarantee": "unique-leader", "fault_types": fault_types},
+    ]
+    with contextlib.closing(CampaignJournal(campaign)) as journal:
         journal.write(
             "count", id="g1-shrink", said={"ok": True, "status": "shrunk", "complete": complete, "cases": cases}
         )
-    assert len(summary_of(night)["failures"]) == failures
+    assert len(summary_of(campaign)["failures"]) == failures
 
 
 @pytest.mark.parametrize(
-    ("kind", "cards"),
+    ("fault_type", "cards"),
     [
         ("pause", {"g1": (["epochs"], 2), "g1b": (["linearizable-reads"], 1)}),
         ("stop", {"g1": (["epochs", "linearizable-reads"], 2)}),
     ],
 )
 def test_a_bug_that_never_comes_first_in_a_run_gets_its_own_card(
-    tmp_path: Path, kind: str, cards: dict[str, tuple[list[str], int]]
+    tmp_path: Path, fault_type: str, cards: dict[str, tuple[list[str], int]]
 ) -> None:
-    runs = [broke("epoch-decreased", "stale-read"), broke("epoch-decreased")]
+    runs = [violating("epoch-decreased", "stale-read"), violating("epoch-decreased")]
     runs[0].failures[0].folder = "runs/h00001"
-    night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
-    cases = [{"promise": "epochs", "kinds": ["kill"]}, {"promise": "linearizable-reads", "kinds": [kind]}]
-    with contextlib.closing(CampaignJournal(night)) as journal:
+    campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
+    cases = [
+        {"guarantee": "epochs", "fault_types": ["kill"]},
+        {"guarantee": "linearizable-reads", "fault_types": [fault_type]},
+    ]
+    with contextlib.closing(CampaignJournal(campaign)) as journal:
         journal.write("count", id="g1-shrink", said={"ok": True, "status": "shrunk", "complete": True, "cases": cases})
     assert cards == {
-        card.failure.id: (sorted(each.case.promise for each in card.cases), card.failure.runs)
-        for card in read_results(night).failures
+        card.failure.id: (sorted(each.case.guarantee for each in card.cases), card.failure.runs)
+        for card in read_results(campaign).failures
     }
 
 
-def test_a_valid_campaign_says_that_writes_were_lost_although_nobody_claimed_to_keep_them(tmp_path: Path) -> None:
-    history = Story(3, unjudged=["durability"])
+def test_a_passing_campaign_says_that_writes_were_lost_although_nobody_guaranteed_to_keep_them(tmp_path: Path) -> None:
+    history = HistoryBuilder(3, unjudged=["durability"])
     history.elect("n3", epoch=1, at=0.5)
     history.create(1, at=1)
     history.phase("end", at=5)
@@ -187,15 +193,19 @@ def test_a_valid_campaign_says_that_writes_were_lost_although_nobody_claimed_to_
     assert "lost writes" not in ending
 
 
-def test_the_headline_counts_a_damage_in_all_failures_that_did_it(tmp_path: Path) -> None:
-    runs = [broke("double-vote", "lost-write"), broke("leader-behind", "lost-write"), broke("no-leader")]
+def test_the_headline_counts_an_impact_in_all_failures_that_did_it(tmp_path: Path) -> None:
+    runs = [violating("double-vote", "lost-write"), violating("leader-behind", "lost-write"), violating("no-leader")]
     verdict = read_results(counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))).verdict
     assert verdict.summary.headline.endswith("failed in 3 of 3 runs. Committed values were lost in 2 of them.")
     assert verdict.systems[0].outcome.startswith("Committed values were lost in 2 runs.")
 
 
 def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None:
-    runs = [("old", broke("lost-write")), ("new", broke("lost-write", version="0.3.15")), ("new", held("pysyncobj"))]
+    runs = [
+        ("old", violating("lost-write")),
+        ("new", violating("lost-write", version="0.3.15")),
+        ("new", held("pysyncobj")),
+    ]
     failures = summary_of(counted_campaign(tmp_path / "n", TARGETS[1:], *runs))["failures"]
     assert [(each["name"], each["rates"][0]["failed"], each["rates"][0]["runs"]) for each in failures] == [
         ("pysyncobj 0.3.14", 1, 1),
@@ -205,99 +215,99 @@ def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("complete", [True, False])
 def test_a_shrunk_failure_has_its_case_and_a_command_to_finish_the_search(tmp_path: Path, complete: bool) -> None:
-    outcome, small = broke("two-leaders"), "failures/g1/small"
+    outcome, small = violating("two-leaders"), "failures/g1/small"
     outcome.failures[0].folder = "runs/h00001"
-    night = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
-    attempt = night / small / "runs" / "a" / "1"
+    campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
+    attempt = campaign / small / "runs" / "a" / "1"
     attempt.mkdir(parents=True)
     shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", attempt / "history.jsonl")
-    for file in (attempt / "schedule.json", night / small / "search.json"):
+    for file in (attempt / "schedule.json", campaign / small / "search.json"):
         file.touch()
-    assert "stopped before it was shrunk" in summary_of(night)["failures"][0]["follow_up"]
-    case = {"promise": "unique-leader", "folder": small, "run": f"{small}/runs/a/1"}
+    assert "stopped before it was shrunk" in summary_of(campaign)["failures"][0]["follow_up"]
+    case = {"guarantee": "unique-leader", "folder": small, "run": f"{small}/runs/a/1"}
     result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "cases": [case]}
-    with contextlib.closing(CampaignJournal(night)) as journal:
+    with contextlib.closing(CampaignJournal(campaign)) as journal:
         journal.write("count", id="g1-shrink", said=result | {"complete": complete})
-    (failure,) = summary_of(night)["failures"]
+    (failure,) = summary_of(campaign)["failures"]
     commands = [step["command"] for step in failure["next_steps"]]
     assert (failure["follow_up"], failure["smallest"]) == ("Shrunk.", f"{small}/runs/a/1")
-    assert f"onethrone run --schedule {night}/failures/g1" in commands
-    assert (f"onethrone campaign --resume {night} --for 1h" in commands) is not complete
+    assert f"onethrone run --schedule {campaign}/failures/g1" in commands
+    assert (f"onethrone campaign --resume {campaign} --for 1h" in commands) is not complete
 
 
 @pytest.mark.parametrize("with_client", [True, False])
-def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
+def test_a_passing_campaign_says_what_held_and_what_was_not_checked(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], with_client: bool
 ) -> None:
     runs = [held("etcd 3.4.23"), held("etcd 3.4.23")]
     runs[0].checked = {"unique-leader": 1, "stepping-down": 1} | ({"durability": 1} if with_client else {})
     runs[1].checked, runs[1].untried = {"unique-leader": 1}, {"epochs": 1, "votes": 1, "stepping-down": 1}
-    night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
-    report.write(night)
-    page = (night / "report.html").read_text()
-    for output in (page, command(capsys, "check", "-v", night)[1], markdown.markdown(read_results(night))):
+    campaign = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
+    report.write(campaign)
+    page = (campaign / "report.html").read_text()
+    for output in (page, command(capsys, "check", "-v", campaign)[1], markdown.markdown(read_results(campaign))):
         assert "stepping-down (tested in 1 of 2 runs)." in output
-        assert re.search("promises epochs and votes.*never put to the test", output)
+        assert re.search("guarantees epochs and votes.*never put to the test", output)
     assert ("Lost writes were not checked for etcd 3.4.23." in page) is not with_client
-    assert ("Not tested  lost writes" in terminal.result(read_results(night))) is not with_client
+    assert ("Not tested  lost writes" in terminal.result(read_results(campaign))) is not with_client
     assert 'id="time"' not in page
 
 
 def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
-    runs = [JobOutcome(valid=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
+    runs = [JobOutcome(passed=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
     runs[0].folder, runs[1].folder = "runs/h00001/h00001/1Z", "runs/h00002/h00002/1Z"
-    night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
+    campaign = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     for name in ("h00001", "h00002"):
-        (night / "runs" / name / name / "1Z").mkdir(parents=True)
-    report.write(night)
-    links = re.findall(r'<a href="runs/(\w+)/[^"]*"><bdi>([\d.]+) s', (night / "report.html").read_text())
+        (campaign / "runs" / name / name / "1Z").mkdir(parents=True)
+    report.write(campaign)
+    links = re.findall(r'<a href="runs/(\w+)/[^"]*"><bdi>([\d.]+) s', (campaign / "report.html").read_text())
     assert links == [("h00001", "3.00"), ("h00002", "4.00")]
 
 
 def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_once(
-    night: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    campaign: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    later = counted_campaign(tmp_path / "night" / "2", TARGETS, ("old", broke("epoch-decreased")))
-    code, out, _ = command(capsys, "compare", night, later)
+    later = counted_campaign(tmp_path / "night" / "2", TARGETS, ("old", violating("epoch-decreased")))
+    code, out, _ = command(capsys, "compare", campaign, later)
     assert code == 2
     assert out.startswith("Unknown whether it got worse: pysyncobj 0.3.14 still fails, in its only run.")
     assert (out.count("only the earlier campaign injected kill"), out.count("0 of 0")) == (1, 0)
 
 
 def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_not(
-    night: Path, capsys: pytest.CaptureFixture[str]
+    campaign: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     links = []
-    for run in (night / "runs" / "h00001", night.parent):
+    for run in (campaign / "runs" / "h00001", campaign.parent):
         shutil.copy(HISTORIES / "good-run.jsonl", run / "history.jsonl")
         command(capsys, "report", run)
         links.append(re.findall('href="([^"]*)">Its campaign', (run / "report.html").read_text()))
     assert links == [["../../report.html"], []]
 
 
-def test_the_status_counts_the_runs_of_all_systems(night: Path) -> None:
-    assert terminal.status(read_totals(night)) == "5 runs, 2 invalid"
+def test_the_status_counts_the_runs_of_all_systems(campaign: Path) -> None:
+    assert terminal.status(read_totals(campaign)) == "5 runs, 2 failed"
     assert terminal.status(Totals()) == "no run has ended yet"
 
 
-def test_a_journal_cannot_lead_the_report_out_of_its_campaign(night: Path) -> None:
-    (night / "away").symlink_to(night.parent)
-    folders = ["runs/h00001", "..", "away", str(night / "runs"), "runs/gone", "\0"]
-    assert [kept(night, folder) for folder in folders] == ["runs/h00001", "", "", "", "", ""]
+def test_a_journal_cannot_lead_the_report_out_of_its_campaign(campaign: Path) -> None:
+    (campaign / "away").symlink_to(campaign.parent)
+    folders = ["runs/h00001", "..", "away", str(campaign / "runs"), "runs/gone", "\0"]
+    assert [kept(campaign, folder) for folder in folders] == ["runs/h00001", "", "", "", "", ""]
 
 
 def test_a_comparison_is_by_system_and_says_where_its_page_is(
-    night: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    campaign: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     later = counted_campaign(
         tmp_path / "night" / "2",
         TARGETS,
         ("etcd", held("etcd 3.5.0", *6 * [1000.0])),
-        ("old", broke("epoch-decreased")),
+        ("old", violating("epoch-decreased")),
         ("old", held("pysyncobj 0.3.14")),
-        ("new", broke("epoch-decreased", version="0.3.16")),
+        ("new", violating("epoch-decreased", version="0.3.16")),
     )
-    code, out, _ = command(capsys, "compare", night, later)
+    code, out, _ = command(capsys, "compare", campaign, later)
     assert (code, out.splitlines()[0]) == (1, "Worse: 1 new failure in pysyncobj 0.3.16.")
     page = Path(out.split()[-1])
     assert page == later / "compared" / "night-1" / "report.html"

@@ -70,8 +70,8 @@ def test_it_stands_for_its_smallest_confirmed_case_or_else_for_its_first_run(cam
 
 def test_a_campaign_with_several_failures_lists_their_names(campaign: Path) -> None:
     state = CampaignState(campaign, plan := read(campaign / PLAN), lambda _: None)
-    outcome = JobOutcome(invalid=1)
-    outcome.failed(Failure(Signature("no-crash", "crash", "other"), "n1 crashed", 1, 1.0))
+    outcome = JobOutcome(failed=1)
+    outcome.add_failure(Failure(Signature("no-crash", "crash", "other"), "n1 crashed", 1, 1.0))
     state.count(state.next_run(plan.hosts.ensembles[0]).job, outcome)
     state.close()
     with pytest.raises(UsageError, match=r"(?s)has 2 failures.*failures/g1 .*failures/g2 .*A server crashed"):
@@ -87,8 +87,8 @@ def test_a_simulated_shrink_has_one_case(tmp_path: Path, monkeypatch: pytest.Mon
     campaign, job = unpack("campaign"), journal.Job("g1-shrink", "shrink", journal.SIMULATOR, group="g1")
     result = follow_up.result_of(job, campaign, 0, "", campaign / "failures/g1/shrink")
     (case,) = msgspec.convert(result, FollowUp).cases
-    assert (case.promise, case.servers, case.run) == ("evidence", 3, str(SMALL))
-    assert all([case.damage, case.explanation, (campaign / case.test).is_file()])
+    assert (case.guarantee, case.servers, case.run) == ("evidence", 3, str(SMALL))
+    assert all([case.impact, case.explanation, (campaign / case.test).is_file()])
 
 
 def test_a_case_is_packed_with_its_test_which_is_code_for_whoever_unpacks_it(campaign: Path) -> None:

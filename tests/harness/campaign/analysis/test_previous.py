@@ -11,7 +11,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.outputs.compare import compare
-from tests.support.campaign_folders import TWINS, counted_campaign, run_of_twin
+from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target
 from tests.support.outputs import command
 
 
@@ -20,10 +20,10 @@ def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(tmp_path)
 
 
-def night(day: int, *runs: str, target: str = "etcd") -> Path:
+def campaign(day: int, *runs: str, target: str = "etcd") -> Path:
     """Each run is given by the codes of its violations."""
-    outcomes = (run_of_twin(target, *codes.split()) for codes in runs)
-    targets = tuple(each for each in TWINS if each.name == target)
+    outcomes = (run_of_target(target, *codes.split()) for codes in runs)
+    targets = tuple(each for each in WITH_FAST_VARIANTS if each.name == target)
     return counted_campaign(Path(f"results/{target}/202612{day:02}T210000Z"), targets, *outcomes)
 
 
@@ -32,11 +32,15 @@ def change(folder: Path) -> str:
 
 
 def test_one_line_of_every_output_says_what_is_new_gone_or_still_there() -> None:
-    earlier = night(1, "no-leader", "epoch-decreased two-leaders")
-    later = night(2, "two-leaders", "lost-write", "")
+    earlier = campaign(1, "no-leader", "epoch-decreased two-leaders")
+    later = campaign(2, "two-leaders", "lost-write", "")
     report.write(later)
-    morning, line = results.read(later), "1 new failure (g2), 1 still there (g1), 1 gone (no-leader)."
-    for output in (terminal.result(morning), markdown.markdown(morning), (later / "report.html").read_text()):
+    campaign_report, line = results.read(later), "1 new failure (g2), 1 still there (g1), 1 gone (no-leader)."
+    for output in (
+        terminal.result(campaign_report),
+        markdown.markdown(campaign_report),
+        (later / "report.html").read_text(),
+    ):
         assert output.replace("\\", "").count(line) == 1
     assert json.loads((later / "summary.json").read_bytes())["changes"]["gone"] == ["no-leader"]
     assert not (earlier / ".report").exists()
@@ -45,30 +49,35 @@ def test_one_line_of_every_output_says_what_is_new_gone_or_still_there() -> None
 
 @pytest.mark.parametrize(("codes", "is_new"), [("two-leaders", False), ("double-vote no-leader", True)])
 def test_a_known_symptom_is_not_new_and_hides_no_new_cause(codes: str, is_new: bool) -> None:
-    earlier, later = night(1, "no-leader", "epoch-decreased two-leaders"), night(2, codes)
+    earlier, later = campaign(1, "no-leader", "epoch-decreased two-leaders"), campaign(2, codes)
     assert change(later).startswith("1 new failure") is is_new
     assert any(failure.change == "new" for failure in compare(earlier, later).failures) is is_new
 
 
 def test_a_failure_is_not_gone_if_only_other_timeouts_were_tested() -> None:
-    night(1, "no-leader")
-    assert change(night(2, "", target="etcd-fast")) == "no new failure, 1 not tested again."
+    campaign(1, "no-leader")
+    assert change(campaign(2, "", target="etcd-fast")) == "no new failure, 1 not tested again."
 
 
 def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passed_over() -> None:
-    night(1, "no-leader")
-    with (night(2, "") / journal.FILE).open("a") as file:
+    campaign(1, "no-leader")
+    with (campaign(2, "") / journal.FILE).open("a") as file:
         file.write('{"at": "noon"}\n{}\n')
-    (night(3, "") / "campaign.toml").write_bytes(b"\xff[")
-    running = night(4, "") / journal.FILE
+    (campaign(3, "") / "campaign.toml").write_bytes(b"\xff[")
+    running = campaign(4, "") / journal.FILE
     running.write_text("".join(running.read_text().splitlines(keepends=True)[:-1]))
-    night(5)
-    night(6, "", target="pysyncobj")
-    assert change(night(7, "")) == "no new failure, 1 gone (no-leader)."
+    campaign(5)
+    campaign(6, "", target="pysyncobj")
+    assert change(campaign(7, "")) == "no new failure, 1 gone (no-leader)."
 
 
 def test_compare_takes_the_last_two_of_a_system_or_one_and_its_predecessor(capsys: pytest.CaptureFixture[str]) -> None:
-    first, second, other, last = night(1, ""), night(2, ""), night(3, "", target="pysyncobj"), night(4, "lost-write")
+    first, second, other, last = (
+        campaign(1, ""),
+        campaign(2, ""),
+        campaign(3, "", target="pysyncobj"),
+        campaign(4, "lost-write"),
+    )
     for arguments, code, pair in (((), 1, (second, last)), ((second,), 0, (first, second))):
         result, out, _ = command(capsys, "compare", *arguments)
         rows = dict(line.split()[:2] for line in out.splitlines())

@@ -12,42 +12,46 @@ import pytest
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.journal import CampaignJournal
-from tests.support.campaign_folders import TWINS, counted_campaign, run_of_twin
+from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target
 from tests.support.paths import RECORDED
 
 BOTH = ("epoch-decreased", "stale-read")
 
 
-def cards(folder: Path, runs: list[tuple[str, ...]], kinds: dict[str, str], **search: Any) -> dict[str, FailureDetails]:
-    """Each run is a target and its codes.  `kinds` has the only fault of each smallest case of g1."""
-    outcomes = [run_of_twin(*run) for run in runs]
+def cards(
+    folder: Path, runs: list[tuple[str, ...]], fault_types: dict[str, str], **search: Any
+) -> dict[str, FailureDetails]:
+    """Each run is a target and its codes.  `fault_types` has the only fault of each smallest case of g1."""
+    outcomes = [run_of_target(*run) for run in runs]
     outcomes[0][1].failures[0].folder = "runs/h00001"
-    night = counted_campaign(folder / "night", TWINS[:2], *outcomes)
-    shutil.copy(RECORDED / "forgets-term.jsonl.gz", night / "runs/h00001/history.jsonl.gz")
-    cases = [{"promise": promise, "kinds": [kind]} for promise, kind in kinds.items()]
-    with contextlib.closing(CampaignJournal(night)) as journal:
+    campaign = counted_campaign(folder / "night", WITH_FAST_VARIANTS[:2], *outcomes)
+    shutil.copy(RECORDED / "forgets-term.jsonl.gz", campaign / "runs/h00001/history.jsonl.gz")
+    cases = [{"guarantee": guarantee, "fault_types": [fault_type]} for guarantee, fault_type in fault_types.items()]
+    with contextlib.closing(CampaignJournal(campaign)) as journal:
         shrink = {"ok": True, "status": "shrunk", "complete": True, "cases": cases}
         journal.write("count", id="g1-shrink", said=shrink | search)
-    return {card.failure.id: card for card in results.read(night).failures}
+    return {card.failure.id: card for card in results.read(campaign).failures}
 
 
 def test_each_card_has_its_own_cases_and_says_whose_search_it_was(tmp_path: Path) -> None:
-    kinds = {"epochs": "kill", "mine": "kill", "linearizable-reads": "pause"}
-    split = cards(tmp_path, [("pysyncobj", *BOTH)], kinds, promise="epochs", words="It failed in 3 of 3 runs.")
-    assert [each.case.promise for each in split["g1"].cases] == ["epochs", "mine"]
+    fault_types = {"epochs": "kill", "mine": "kill", "linearizable-reads": "pause"}
+    split = cards(tmp_path, [("pysyncobj", *BOTH)], fault_types, guarantee="epochs", words="It failed in 3 of 3 runs.")
+    assert [each.case.guarantee for each in split["g1"].cases] == ["epochs", "mine"]
     assert split["g1b"].shrink == "The search was for epochs. It failed in 3 of 3 runs."
 
 
-@pytest.mark.parametrize(("kind", "name", "is_known"), [("pause", "g1b", False), ("kill", "g1", True)])
-def test_a_card_does_not_take_the_known_bug_of_another(kind: str, name: str, is_known: bool, tmp_path: Path) -> None:
-    split = cards(tmp_path, [("pysyncobj", *BOTH)], {"epochs": "kill", "linearizable-reads": kind})
+@pytest.mark.parametrize(("fault_type", "name", "is_known"), [("pause", "g1b", False), ("kill", "g1", True)])
+def test_a_card_does_not_take_the_known_bug_of_another(
+    fault_type: str, name: str, is_known: bool, tmp_path: Path
+) -> None:
+    split = cards(tmp_path, [("pysyncobj", *BOTH)], {"epochs": "kill", "linearizable-reads": fault_type})
     assert bool(split[name].finding) is is_known
 
 
-def test_a_damage_counts_only_at_the_speed_at_which_it_was_done(tmp_path: Path) -> None:
+def test_an_impact_counts_only_at_the_speed_at_which_it_was_done(tmp_path: Path) -> None:
     runs: list[tuple[str, ...]] = [*2 * [("pysyncobj", *BOTH)], ("pysyncobj-fast", "epoch-decreased", "stale-list")]
     split = cards(tmp_path, runs, {"epochs": "kill", "linearizable-reads": "pause", "linearizable": "pause"})
-    rates = {each.code: [rate.failed for rate in each.rates] for each in split["g1b"].failure.damage}
+    rates = {each.code: [rate.failed for rate in each.rates] for each in split["g1b"].failure.impact}
     assert rates == {"stale-read": [2, 0], "stale-list": [0, 1]}
 
 

@@ -22,13 +22,13 @@ from onethrone.harness.campaign.planning import host_check
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, HostsSection, Target, load
 from onethrone.harness.plan.options import EnsemblePlan
 from tests.support.campaign_folders import make_job
-from tests.support.outputs import VALID, assert_pages_show, command
+from tests.support.outputs import HEADLINE_BY_WORD, VALID_BY_WORD, assert_pages_show, command
 
 Entries = list[tuple[str, dict[str, Any]]]
 
 ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
 """A plan of one worker, which `make_job` runs at."""
-BEGUN: Entries = [("session", {"pid": 1, "length_s": 9, "kinds": {}})]
+BEGUN: Entries = [("session", {"pid": 1, "length_s": 9, "fault_types": {}})]
 
 
 def feed(*entries: tuple[str, dict[str, Any]]) -> Totals:
@@ -51,19 +51,19 @@ CANARY_FAILED = counted(make_job(10, canary=True, bug="half-quorum"), unknown=1,
 PASSED = counted(make_job(2), valid=1)
 CUT = counted(make_job(3), cut=1)
 FAILED_IN_THE_HARNESS = counted(make_job(4), unknown=1, harness=1)
-UNKNOWN = counted(make_job(6), unknown=1)
-BROKEN = counted(make_job(5), invalid=1)
+INCONCLUSIVE = counted(make_job(6), unknown=1)
+VIOLATED = counted(make_job(5), invalid=1)
 
 
 def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict:
     return decide(plan, feed(*BEGUN, *(entry for group in entries for entry in group)))
 
 
-def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_against_nobody() -> None:
+def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_cut_counts_against_nobody() -> None:
     assert verdict(CANARY, PASSED, CUT, over()).valid is True
-    assert verdict(CANARY, PASSED, UNKNOWN).valid == "unknown"
+    assert verdict(CANARY, PASSED, INCONCLUSIVE).valid == "unknown"
     assert "because the harness failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
-    assert verdict(CANARY, PASSED, UNKNOWN, BROKEN).valid is False
+    assert verdict(CANARY, PASSED, INCONCLUSIVE, VIOLATED).valid is False
     assert verdict(PASSED).valid == "unknown"  # the canary never flew
     assert verdict(CANARY).valid == "unknown"  # nothing was run
     assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
@@ -74,27 +74,27 @@ def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the
     unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a bound")
     assert verdict(CANARY, gentle, unbounded, PASSED, over()).valid is True
     assert verdict(CANARY, gentle, over()).valid == "unknown"
-    assert verdict(CANARY, gentle, unbounded, over()).doubts == ("in all runs of onethrone, add a bound",)
+    assert verdict(CANARY, gentle, unbounded, over()).inconclusive == ("in all runs of onethrone, add a bound",)
     chosen = msgspec.structs.replace(ON_HOSTS, fault_sets={"all": ("delay",)})
     result = verdict(CANARY, gentle, over(), plan=chosen)
     assert (result.valid, "no failover was tested" in result.summary.headline) == (True, True)
     assert "failover" not in verdict(CANARY, gentle, PASSED, over(), plan=chosen).sentence
 
 
-def test_a_campaign_that_asks_for_changes_of_members_needs_one_in_all_its_runs() -> None:
+def test_a_campaign_that_asks_for_membership_changes_needs_one_in_all_its_runs() -> None:
     refused, changed = counted(make_job(7), valid=1, without_change=1), counted(make_job(8), valid=1, with_change=1)
     assert verdict(CANARY, refused, PASSED, over()).valid == "unknown"
     assert verdict(CANARY, refused, changed, over()).valid is True
 
 
-def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
+def test_known_limits_stand_in_the_first_line_of_a_passing_campaign() -> None:
     limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
     result = verdict(CANARY, PASSED, limited, over())
     assert result.sentence.startswith("Valid, but for known limits in 1 run: ")
     assert "1 run under flap (link) of the leader" in result.systems[0].counts.remarks
 
 
-def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_valid_campaign() -> None:
+def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_passing_campaign() -> None:
     cost = {"settings": {"loss_setting": "WAIT"}, "acknowledged": 50, "lost": 7, "windows": 1, "window_s": 2}
     lossy = [counted(make_job(number), valid=1, failover_cost=cost, checked={"convergence": 1}) for number in (7, 8)]
     summary = verdict(CANARY, *lossy, over()).summary
@@ -103,26 +103,28 @@ def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_valid_campaign
     assert "not checked" not in summary.text
 
 
-def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
-    def broke(number: int, promise: str, times: int) -> Entries:
-        failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
+def test_violated_safety_is_listed_before_violated_liveness_however_often_each_came() -> None:
+    def violating(number: int, guarantee: str, times: int) -> Entries:
+        failure = Failure(Signature(guarantee, "shape", "onethrone"), "message", number, 1.0)
         new = [msgspec.to_builtins(failure)]
         return counted(make_job(number), invalid=times, new=new, notable=new, groups={failure.signature.key: times})
 
-    result = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
-    assert [group.failure.signature.promise for group in result.groups] == ["epochs", "unique-leader", "convergence"]
+    result = verdict(
+        CANARY, violating(2, "convergence", 9), violating(3, "unique-leader", 1), violating(4, "epochs", 3)
+    )
+    assert [group.failure.signature.guarantee for group in result.groups] == ["epochs", "unique-leader", "convergence"]
 
 
-def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
+def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_inconclusive() -> None:
     two = msgspec.structs.replace(ON_HOSTS, hosts=HostsSection(ensembles=("lab:3", "n1,n2,n3")))
     failed = make_job(7)
     failed.worker = "n1,n2,n3"
     result = verdict(CANARY, PASSED, over(), plan=two)
     assert result.valid == "unknown"
-    assert result.doubts == ("the ensemble n1,n2,n3 completed no run",)
+    assert result.inconclusive == ("the ensemble n1,n2,n3 completed no run",)
     result = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
     assert result.valid == "unknown"
-    assert result.doubts[0] == "the ensemble n1,n2,n3 completed no run: 1 try failed in the harness"
+    assert result.inconclusive[0] == "the ensemble n1,n2,n3 completed no run: 1 try failed in the harness"
 
 
 def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_hosts() -> None:
@@ -133,10 +135,10 @@ def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_h
     assert verdict(counted(msgspec.structs.replace(batch, canary=True), invalid=3), PASSED, over()).canary_missed
 
 
-def test_a_target_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
+def test_a_target_that_never_ran_is_uncertain_whether_or_not_it_plants_a_bug() -> None:
     for other in (Target(name="other"), Target(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
         result = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, targets=(Target(), other)))
-        assert (result.valid, result.doubts) == ("unknown", ("target 'other' completed no run",))
+        assert (result.valid, result.inconclusive) == ("unknown", ("target 'other' completed no run",))
 
 
 def test_a_canary_that_was_not_found_is_named() -> None:
@@ -145,7 +147,7 @@ def test_a_canary_that_was_not_found_is_named() -> None:
     assert "the planted test bug half-quorum was not detected in 1 run" in result.sentence
 
 
-def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_was_not_found_unknown() -> None:
+def test_a_planted_bug_that_was_expected_makes_the_campaign_pass_and_one_that_was_not_found_inconclusive() -> None:
     planted = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted", expect=VIOLATION)))
     job = make_job(8, bug="half-quorum")
     job.target = "planted"
@@ -156,15 +158,15 @@ def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_w
     assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
     unexpected = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted")))
     assert verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=unexpected).valid is False
-    assert verdict(CANARY, counted(job, invalid=1), BROKEN, over(), plan=planted).valid is False
+    assert verdict(CANARY, counted(job, invalid=1), VIOLATED, over(), plan=planted).valid is False
 
 
 COMPLAINT = ReportedError("write out of order", 229, ["n2"], 7, 3_000_000_000, "Current zxid 7")
 
 ENDINGS: dict[str, tuple[list[Entries], Any]] = {
-    "valid": ([CANARY, PASSED, over()], True),
-    "invalid": ([CANARY, PASSED, BROKEN, over()], False),
-    "a run is unknown": ([CANARY, PASSED, UNKNOWN, over()], "unknown"),
+    "passed": ([CANARY, PASSED, over()], True),
+    "failed": ([CANARY, PASSED, VIOLATED, over()], False),
+    "a run is unknown": ([CANARY, PASSED, INCONCLUSIVE, over()], "unknown"),
     "the harness failed": ([CANARY, PASSED, FAILED_IN_THE_HARNESS, over()], "unknown"),
     "nothing ran": ([over()], "unknown"),
     "only the canary ran": ([CANARY, over()], "unknown"),
@@ -190,7 +192,7 @@ FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
 OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
     "an expected bug was found": (EXPECTED, FOUND, True, "As the plan expects, 1 run of"),
     "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
-    "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "onethrone failed in 1 of 2 runs"),
+    "an expected bug and another were found": (EXPECTED, FOUND + VIOLATED, False, "onethrone failed in 1 of 2 runs"),
     "a planted bug was not expected": (PLANTED, FOUND, False, "half-quorum failed in its only run"),
     "one of two workers completed no run": (TWO_PLACES, [], "unknown", "lab:5 completed no run"),
     "a target completed no run": (TWO_SETTINGS, [], "unknown", "'other' completed no run"),
@@ -207,13 +209,10 @@ def forged(session: Controller, entries: list[Entries]) -> Totals:
         if what == "count":
             folder = session.folder / "runs" / about["id"]
             folder.mkdir()
-            runs = {
-                key.replace("cut", "aborted"): n
-                for key, n in about["runs"].items()
-                if key not in ("harness", "complained")
-            }
-            reported_errors = [COMPLAINT] if "complained" in about["runs"] else []
-            save_outcome(JobOutcome(**runs, reported_errors=reported_errors), folder)
+            runs = {key: n for key, n in about["runs"].items() if key not in ("harness", "complained")}
+            outcome = msgspec.convert(runs, JobOutcome)
+            outcome.reported_errors = [COMPLAINT] if "complained" in about["runs"] else []
+            save_outcome(outcome, folder)
     session.state.close()
     write_report(session.folder)
     return session.state.totals
@@ -231,24 +230,31 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
         code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
         folder = (tmp_path / "latest").resolve()
         verdict = decide(load(file), read_totals(folder))
-        assert (verdict.valid, VALID[verdict.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
+        assert (verdict.valid, VALID_BY_WORD[verdict.word], code) == (
+            valid,
+            valid,
+            {True: 0, False: 1, "unknown": 2}[valid],
+        )
         assert (out.splitlines()[0], out.splitlines()[-2].split()) == (
             verdict.result,
             ["Report", str(folder / "report.html")],
         )
-        assert out.startswith(f"{verdict.word.capitalize()}: ")
+        assert out.startswith(f"{HEADLINE_BY_WORD[verdict.word]}: ")
         messages = msgspec.json.decode((folder / "summary.json").read_bytes())
-        assert (messages["valid"], messages["summary"], messages["doubts"]) == (
+        assert (messages["valid"], messages["summary"], messages["inconclusive"]) == (
             valid,
             verdict.sentence,
-            list(verdict.doubts),
+            list(verdict.inconclusive),
         )
         assert messages["harness_failed"] == verdict.harness_failed
         assert_pages_show(folder, verdict.word, verdict.sentence, verdict.sentence)
         suites = ET.parse(folder / "junit.xml").getroot()
         result = {child.tag for child in next(suites.iter("testcase"))}
         assert result == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
-        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (valid is False, bool(verdict.doubts))
+        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (
+            valid is False,
+            bool(verdict.inconclusive),
+        )
         again, out, _ = command(capsys, "campaign", file, "--results", tmp_path, "--json")
         printed = msgspec.json.decode(out)
         assert (again, printed["valid"], printed["summary"]) == (code, valid, verdict.sentence)

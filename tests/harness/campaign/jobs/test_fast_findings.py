@@ -19,12 +19,12 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import report
 from onethrone.harness.campaign.planning.plan import Target
 from onethrone.harness.campaign.state import CampaignState
-from tests.checker.lease_story import handover
-from tests.checker.shared_stories import FAST_LEASE, outage
-from tests.checker.story import Story
-from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_campaign, first_run, judged, make_job
+from tests.checker.history_builder import HistoryBuilder
+from tests.checker.lease_builder import handover
+from tests.checker.shared_histories import FAST_LEASE, outage
+from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_campaign, finish_run, first_run, make_job
 
-PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", speedup=4, twin_of="plain"), Target()))
+PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", speedup=4, fast_variant_of="plain"), Target()))
 OVERLAP, CLEAN = handover(stops_at=25), handover()
 FAST_OVERLAP = handover(stops_at=25, run=FAST_LEASE)
 
@@ -36,8 +36,8 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
     opened.close()
 
 
-def text(story: Story) -> str:
-    return b"".join(map(encode, story.ops)).decode()
+def text(builder: HistoryBuilder) -> str:
+    return b"".join(map(encode, builder.ops)).decode()
 
 
 @pytest.mark.parametrize(
@@ -46,17 +46,17 @@ def text(story: Story) -> str:
     ids=["comes back", "does not"],
 )
 def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
-    state: CampaignState, again: Story, valid: bool, sentence: str
+    state: CampaignState, again: HistoryBuilder, valid: bool, sentence: str
 ) -> None:
     fast = first_run(state)
-    assert judged(state, fast, text(FAST_OVERLAP)).word == "unconfirmed"
-    assert any(fast.id in doubt for doubt in decide(PLAN, state.totals).doubts)
-    assert "valid" not in {system.word for system in decide(PLAN, state.totals).systems}
+    assert finish_run(state, fast, text(FAST_OVERLAP)).word == "unconfirmed"
+    assert any(fast.id in reason for reason in decide(PLAN, state.totals).inconclusive)
+    assert "passed" not in {system.word for system in decide(PLAN, state.totals).systems}
     aborted = state.waiting.pop().job
-    judged(state, aborted, "", "aborted")
+    finish_run(state, aborted, "", "aborted")
     repeat = state.waiting.pop().job
     assert (repeat.target, repeat.confirms, repeat.seed, state.totals.aborted) == ("plain", fast.id, fast.seed, {})
-    judged(state, repeat, text(again))
+    finish_run(state, repeat, text(again))
     assert not any(each.job.is_run for each in state.waiting)
     assert not read_totals(state.folder).confirmations.open
 
@@ -64,14 +64,14 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     summary = json.loads((state.folder / "summary.json").read_bytes())
     of_fast = next(system for system in summary["by_system"] if system["target"] == "fast")
     assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
-    assert of_fast["verdict"] == ("valid" if valid else "invalid")
+    assert of_fast["verdict"] == ("passed" if valid else "failed")
     assert ("o promise was broken" in summary["summary"]) == valid
     assert sentence in (state.folder / "report.html").read_text()
 
 
-def test_a_wait_that_missed_only_a_fast_bound_is_listed_and_not_repeated(state: CampaignState) -> None:
+def test_a_wait_that_missed_only_a_fast_deadline_is_listed_and_not_repeated(state: CampaignState) -> None:
     for elected_s in (5, 8, 2):
-        assert judged(state, replace(first_run(state), target="fast"), text(outage(elected_s))).word == "valid"
+        assert finish_run(state, replace(first_run(state), target="fast"), text(outage(elected_s))).word == "passed"
     misses = state.totals.overall.misses
     assert (misses.runs, round(misses.longest_s), state.waiting) == (2, 8, [])
     assert misses.folder in state.totals.overall.remarks
@@ -84,7 +84,7 @@ def test_ever_fewer_runs_are_repeated_and_none_once_it_came_back(comes_back_at: 
         confirmations.note(Job(f"h{number}", "hosts", "lab:3", "fast"), Suspected(1, ("overlap",)))
         for name in list(confirmations.open):
             seen.append(number)
-            confirmations.settle(name, ["overlap" if number == comes_back_at else "no-takeover"])
+            confirmations.settle(name, ["overlap" if number == comes_back_at else "failover-timeout"])
     assert seen == repeated
 
 
@@ -97,33 +97,35 @@ def test_each_target_has_one_repeat_of_a_type_at_a_time() -> None:
 
 def test_a_type_of_violation_is_repeated_although_another_is_being_repeated() -> None:
     confirmations = Confirmations()
-    for number, code in enumerate(("overlap", "acted-after-expiry")):
+    for number, code in enumerate(("overlap", "worked-after-expiry")):
         confirmations.note(Job(f"h{number}", "hosts", "lab:3", "fast"), Suspected(1, (code,)))
     assert list(confirmations.open) == ["h0", "h1"]
 
 
 def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> None:
-    judged(state, first_run(state), text(FAST_OVERLAP))
-    assert judged(state, state.waiting.pop().job, "", "failed", system_failed=True).word == "unknown"
+    finish_run(state, first_run(state), text(FAST_OVERLAP))
+    assert finish_run(state, state.waiting.pop().job, "", "failed", system_failed=True).word == "inconclusive"
     assert not state.waiting
     assert "It has yet to be repeated" in state.totals.overall.remarks
 
 
-@pytest.mark.parametrize(("twin_of", "expect"), [("left-out", "valid"), (None, "valid"), ("left-out", "violation")])
+@pytest.mark.parametrize(
+    ("fast_variant_of", "expect"), [("left-out", "passed"), (None, "passed"), ("left-out", "violation")]
+)
 def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
-    tmp_path: Path, twin_of: str | None, expect: str
+    tmp_path: Path, fast_variant_of: str | None, expect: str
 ) -> None:
-    fast = Target("fast", speedup=4, twin_of=twin_of, expect=expect)
+    fast = Target("fast", speedup=4, fast_variant_of=fast_variant_of, expect=expect)
     folder = counted_campaign(tmp_path / "night", (fast,))
     plan = replace(PLAN, targets=(fast,))
     with closing(CampaignState(folder, plan, lambda _: None)) as state:
         state.append("plan", job=to_builtins(job := replace(make_job(1), target="fast")))
         state.totals.canary = CanaryStats(1, 1)
-        judged(state, job, text(FAST_OVERLAP))
-        judged(state, state.waiting.pop().job, text(OVERLAP))
+        finish_run(state, job, text(FAST_OVERLAP))
+        finish_run(state, state.waiting.pop().job, text(OVERLAP))
         verdict = decide(plan, state.totals)
     assert [failure.rate for failure in verdict.failures] == ["its only run"]
-    assert (verdict.valid, verdict.doubts) == (expect == "violation", ())
+    assert (verdict.valid, verdict.inconclusive) == (expect == "violation", ())
     report.write(folder)
     page = (folder / "report.html").read_text()
     assert ("came back at your own settings" in page, "0 of 1" in page, "divided timeouts" in page) == (

@@ -64,10 +64,10 @@ def test_an_overlap_of_a_fast_run_comes_back_at_the_users_own_lease(tmp_path: Pa
     options = ("--jobs", "1", "--results", tmp_path / "results")
     result = onethrone("campaign", tmp_path / "night.toml", *options, timeout_s=580)
     assert result.returncode == 1, result.stdout + result.stderr
-    night = next((tmp_path / "results").glob("*/*Z"))
-    own, twin = json.loads((night / "summary.json").read_bytes())["by_system"]
-    assert (own["target"], own["invalid"] > 0, twin["invalid"]) == ("zombie", True, 0)
-    suspected = twin["suspected"]
+    campaign = next((tmp_path / "results").glob("*/*Z"))
+    own, variant = json.loads((campaign / "summary.json").read_bytes())["by_system"]
+    assert (own["target"], own["failed"] > 0, variant["failed"]) == ("zombie", True, 0)
+    suspected = variant["suspected"]
     assert (suspected["codes"], suspected["repeated"], suspected["came_back"]) == (["overlap"], 1, 1)
-    fast, repeat = (run_of(next(night.glob(f"runs/{name}/*/*Z"))) for name in ("h00001", "h00002"))
+    fast, repeat = (run_of(next(campaign.glob(f"runs/{name}/*/*Z"))) for name in ("h00001", "h00002"))
     assert [(run.speedup, run.lease.duration_s) for run in (fast, repeat) if run and run.lease] == [(1.5, 2), (1, 3)]

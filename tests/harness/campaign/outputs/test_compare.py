@@ -22,12 +22,14 @@ LOST = make_failure("lost-write", "value 7 was lost")
 WITH_BUG = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(), Target(name="planted")))
 
 
-def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
+def covering(*fault_types: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
     """A run with these faults on the leader, and these times without one after a kill."""
     lengths = Histogram()
     for ms in leaderless_ms:
         lengths.record(ms)
-    return Coverage({kind: {"leader": 1} for kind in kinds}, elections={"kill": lengths} if leaderless_ms else {})
+    return Coverage(
+        {fault_type: {"leader": 1} for fault_type in fault_types}, elections={"kill": lengths} if leaderless_ms else {}
+    )
 
 
 def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_path: Path) -> None:
@@ -35,7 +37,7 @@ def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_pat
     comparison = compare(
         before, fake_campaign(tmp_path / "b", SAME, None, None, make_failure("vote-not-stored", "a vote was lost"))
     )
-    assert [(failure.change, failure.promise) for failure in comparison.failures] == [
+    assert [(failure.change, failure.guarantee) for failure in comparison.failures] == [
         ("new", "stored"),
         ("gone", "durability"),
     ]
@@ -56,7 +58,7 @@ def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path)
     assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure in onethrone")
 
 
-def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path: Path) -> None:
+def test_a_planted_bug_does_not_explain_a_failure_of_the_correct_server(tmp_path: Path) -> None:
     planted = make_failure("lost-write", "value 7 was lost", bug="trunc-skipped")
     earlier = fake_campaign(tmp_path / "a", planted, None, plan=WITH_BUG)
     assert compare(earlier, fake_campaign(tmp_path / "b", planted, LOST, plan=WITH_BUG)).valid is False
@@ -82,7 +84,7 @@ def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
     assert failure_p_value(1000, 1000, 100_000) == 0.0
 
 
-def test_what_the_plan_expects_to_break_is_no_step_back(tmp_path: Path) -> None:
+def test_what_the_plan_expects_to_be_violated_is_no_step_back(tmp_path: Path) -> None:
     target = msgspec.structs.replace(PLAN_OF_ONE.targets[0], expect=VIOLATION)
     plan = msgspec.structs.replace(PLAN_OF_ONE, targets=(target,))
     comparison = compare(fake_campaign(tmp_path / "a", None, plan=plan), fake_campaign(tmp_path / "b", LOST, plan=plan))
@@ -99,24 +101,24 @@ def test_a_leader_that_comes_later_is_worse_and_one_that_comes_as_before_is_not(
     assert (few.valid, few.times[0].result) == (True, "too few rounds")
 
 
-def test_a_campaign_that_could_not_have_shown_a_failure_is_unknown(tmp_path: Path) -> None:
+def test_a_campaign_that_could_not_have_shown_a_failure_is_inconclusive(tmp_path: Path) -> None:
     before = fake_campaign(tmp_path / "a", covering("kill", "pause"))
     narrower = compare(before, fake_campaign(tmp_path / "b", covering("kill")))
-    assert (narrower.valid, narrower.doubts) == (
+    assert (narrower.valid, narrower.inconclusive) == (
         "unknown",
         ["only the earlier campaign injected pause into onethrone"],
     )
     assert narrower.coverage[0].only == ["pause of leader"]
-    assert "the later campaign made no runs of onethrone" in compare(before, fake_campaign(tmp_path / "c")).doubts
+    assert "the later campaign made no runs of onethrone" in compare(before, fake_campaign(tmp_path / "c")).inconclusive
 
 
 @pytest.mark.parametrize(("later", "code"), [((None,), 0), ((LOST,), 1), ((), 2)])
 def test_the_exit_code_and_the_json_say_the_same(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], later: tuple[Any, ...], code: int
 ) -> None:
-    nights = [str(fake_campaign(tmp_path / "a", None)), str(fake_campaign(tmp_path / "b", *later))]
+    folders = [str(fake_campaign(tmp_path / "a", None)), str(fake_campaign(tmp_path / "b", *later))]
     with pytest.raises(SystemExit) as ended:
-        main(["compare", *nights, "--json"])
+        main(["compare", *folders, "--json"])
     assert ended.value.code == code
     assert json.loads(capsys.readouterr().out)["valid"] == {0: True, 1: False, 2: "unknown"}[code]
 

@@ -98,7 +98,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webhook, "PAUSES_S", (0.01, 0.01))
 
 
-def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path) -> None:
+def test_the_body_says_which_campaign_what_was_violated_and_where_it_is(tmp_path: Path) -> None:
     with hook(200) as server:
         folder = fake_campaign(
             tmp_path / "n" / "1", make_failure("epoch-decreased", "n1's epoch fell"), None, plan=planned(server.url)
@@ -111,7 +111,7 @@ def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path)
         "end", "n/1/end/1", False, "the time is up", 2
     )  # fmt: skip
     assert end["campaign"] == str(folder)
-    assert [(failure["promise"], failure["runs"]) for failure in end["failures"]] == [("epochs", 1)]
+    assert [(failure["guarantee"], failure["runs"]) for failure in end["failures"]] == [("epochs", 1)]
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ Capture = pytest.CaptureFixture[str]
 THING = """
 start = "exec thing"
 patterns = { leads = "leading (?P<epoch>.+)", follows = "following (?P<leader>.+)", no_leader = "looking" }
-claims = { unique-leader = "always" }
+guarantees = { unique-leader = "always" }
 """
 
 
@@ -39,7 +39,7 @@ def dry_run(capsys: Capture, *words: str) -> Any:
     return json.loads(out)
 
 
-def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
+def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
     forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1")
     (etcd,) = forecast["targets"]
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 218, ["lab:5"], [3, 5])
@@ -51,11 +51,11 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run", "-v")
     assert "without step-down: " in out
     assert "and many cannot" not in out
-    assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
+    assert {"votes", "stored"} <= etcd["unchecked"].keys() - etcd["checked"]
     assert not list(Path().iterdir())
 
 
-def test_a_dry_run_names_the_kinds_that_many_hosts_cannot_do(
+def test_a_dry_run_names_the_fault_types_that_many_hosts_cannot_do(
     capsys: Capture, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     plan = tmp_path_factory.mktemp("plan") / "plan.toml"
@@ -78,17 +78,17 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1", "-v")
     assert "n1 cannot do delay: its kernel has no netem" in err
     assert "etcd: the campaign cannot test the promises votes and stored" in err
-    night = Path("results/latest")
-    page = (night / "report.html").read_text()
-    for output in (out, page, markdown(read_results(night)), (night / "junit.xml").read_text()):
-        assert all(kind in output for kind in ("faults delay, ", "reorder", "corrupt"))
-        assert "promises votes" in output
-    assert '"why": "the hosts cannot do it"' in (night / "summary.json").read_text()
+    campaign = Path("results/latest")
+    page = (campaign / "report.html").read_text()
+    for output in (out, page, markdown(read_results(campaign)), (campaign / "junit.xml").read_text()):
+        assert all(fault_type in output for fault_type in ("faults delay, ", "reorder", "corrupt"))
+        assert "guarantees votes" in output
+    assert '"why": "the hosts cannot do it"' in (campaign / "summary.json").read_text()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("why", ["it is an arm64", ""])
-def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_kind(
+def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_fault_type(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
     hosts = SimpleNamespace(servers=["n1"], capabilities={"n1": {"vdso": why}})
@@ -99,21 +99,23 @@ def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_kind(
     assert ("n1 cannot do clock" in err) is bool(why)
 
 
-@pytest.mark.parametrize(("kinds", "is_named"), [((), True), (("--kinds", "kill"), False)])
-def test_a_run_names_the_usual_kinds_that_it_lacks(capsys: Capture, kinds: tuple[str, ...], is_named: bool) -> None:
-    _, out, _ = command(capsys, "run", "--system", "consul", "--hosts", "lab:3", "--dry-run", *kinds)
+@pytest.mark.parametrize(("fault_types", "is_named"), [((), True), (("--faults", "kill"), False)])
+def test_a_run_names_the_usual_fault_types_that_it_lacks(
+    capsys: Capture, fault_types: tuple[str, ...], is_named: bool
+) -> None:
+    _, out, _ = command(capsys, "run", "--system", "consul", "--hosts", "lab:3", "--dry-run", *fault_types)
     assert ("The run cannot test the fault step-down: " in out) is is_named
     assert "The run cannot test the promises " in out
 
 
-def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Capture) -> None:
+def test_a_dry_run_lists_the_faults_and_the_guarantees_of_a_system_file(capsys: Capture) -> None:
     Path("thing.toml").write_text(THING)
     (thing,) = dry_run(capsys, "--system", "thing.toml")["targets"]
     assert "kill" in thing["fault_sets"]["all"]
     assert {"step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
-    assert thing["judged"] == ["unique-leader", "no-crash"]
-    assert thing["unjudged"]["durability"] == "thing does not claim it"
-    assert thing["unjudged"]["evidence"] == "a system file cannot provide the data for it"
+    assert thing["checked"] == ["unique-leader", "no-crash"]
+    assert thing["unchecked"]["durability"] == "thing does not claim it"
+    assert thing["unchecked"]["evidence"] == "a system file cannot provide the data for it"
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ def forecast(capsys: Capture, *words: object) -> dict[str, Any]:
     return {target["name"]: target for target in json.loads(out)["targets"]}
 
 
-def test_the_twin_runs_first_and_gets_four_fifths_of_the_time(capsys: Capture) -> None:
+def test_the_fast_variant_runs_first_and_gets_four_fifths_of_the_time(capsys: Capture) -> None:
     targets = forecast(capsys, "--system", "zookeeper", "--for", "8h")
     assert list(targets) == ["zookeeper-fast", "zookeeper"]
     fast_s, own_s = (target["runs"] * target["run_s"] for target in targets.values())
@@ -36,11 +36,11 @@ def test_a_speedup_is_a_plain_number(capsys: Capture, name: str) -> None:
     assert (code, "10x is not a number" in err) == (254, True)
 
 
-def test_the_kazoo_example_gets_no_twin_since_a_short_session_hides_its_bug(capsys: Capture) -> None:
+def test_the_kazoo_example_gets_no_fast_variant_since_a_short_session_hides_its_bug(capsys: Capture) -> None:
     assert list(forecast(capsys, "--system", ROOT / "examples/leases/kazoo.toml")) == ["kazoo"]
 
 
-def test_a_short_campaign_runs_only_the_twin_and_says_so(capsys: Capture) -> None:
+def test_a_short_campaign_runs_only_the_fast_variant_and_says_so(capsys: Capture) -> None:
     code, out, _ = command(capsys, "campaign", "--system", "zookeeper", "--for", "5m", "--dry-run")
     assert code == 0
     assert "zookeeper-fast has the timeouts divided by 20: tick_ms 100 instead of 2000" in out
@@ -63,7 +63,7 @@ def test_a_system_that_cannot_be_faster_runs_at_its_own_settings_and_says_so(cap
         ('expect = "violation"', ["etcd"]),
     ],
 )
-def test_a_plan_can_do_without_twins(capsys: Capture, tmp_path: Path, keys: str, names: list[str]) -> None:
+def test_a_plan_can_do_without_fast_variants(capsys: Capture, tmp_path: Path, keys: str, names: list[str]) -> None:
     (tmp_path / "plan.toml").write_text(f'[[targets]]\nsystem = "etcd"\n{keys}')
     assert list(forecast(capsys, tmp_path / "plan.toml")) == names
 

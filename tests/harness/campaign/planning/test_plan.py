@@ -45,7 +45,7 @@ def test_what_the_plan_with_comments_leaves_out_may_be_put_in(tmp_path: Path) ->
     plan = load(write(tmp_path, before + re.sub(r"(?m)^# ?", "", targets) + after))
     assert [target.name for target in plan.targets] == ["plain", "observed", "planted", "zookeeper"]
     assert plan.target("planted").ensemble.bug == "half-quorum"
-    for key in ("workload", "bounds"):
+    for key in ("workload", "deadlines"):
         assert f"\n{key} = {{ " in re.sub(r"(?m)^# ?", "", targets)
 
 
@@ -62,7 +62,7 @@ def test_a_key_that_belongs_into_a_table_of_a_target_is_refused_with_the_table(t
     message = str(caught.value)
     assert "[targets 1] bug: there is no such key; it belongs in ensemble = { bug = ... }" in message
     assert "rate_per_s: there is no such key; it belongs in workload = { rate_per_s = ... }" in message
-    assert "convergence_s: there is no such key; it belongs in bounds = { convergence_s = ... }" in message
+    assert "convergence_s: there is no such key; it belongs in deadlines = { convergence_s = ... }" in message
     assert "jobs: there is no such key; it belongs in hosts = { jobs = ... }" in message
 
 
@@ -228,11 +228,13 @@ def test_a_target_does_not_get_a_fault_set_that_adds_nothing_without_its_clock(t
     assert plan.targets[0].fault_sets == ("crashes",)
 
 
-def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
+def test_a_fault_set_loses_the_fault_types_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
     text = "hosts.unsupported_faults = ['rate']\nfault_sets.mine = ['clock', 'rate', 'kill']\n"
     plan = load(write(tmp_path, text + "targets = [{system = 'unskewed.toml'}, {system = 'zookeeper'}]"))
-    kinds = [run_plan(plan, hosts_of(plan, "lab:5"), target, "mine", 0, "x").nemesis.kinds for target in plan.targets]
-    assert kinds == [("kill",), ("clock", "kill")]
+    fault_types = [
+        run_plan(plan, hosts_of(plan, "lab:5"), target, "mine", 0, "x").nemesis.faults for target in plan.targets
+    ]
+    assert fault_types == [("kill",), ("clock", "kill")]
 
 
 def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
@@ -245,7 +247,7 @@ def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
     assert run.hosts.ssh_config == str(tmp_path / "cfg")
     assert (run.hosts.network, run.hosts.addresses) == ("10.99.0.0/24", {"a": "10.99.0.1"})
     assert run.hosts.ssh == "openssh"
-    assert run.nemesis.kinds == ("kill", "stop", "host-kill", "pause")
+    assert run.nemesis.faults == ("kill", "stop", "host-kill", "pause")
     assert run.seed == 41
 
 

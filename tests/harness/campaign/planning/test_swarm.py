@@ -21,12 +21,12 @@ from onethrone.harness.campaign.planning.plan import from_document, run_lengths_
 from onethrone.harness.campaign.planning.swarm import SCENARIOS_PER_RUN, Swarm
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.nemesis.scenarios import SCENARIOS
-from tests.support.campaign_folders import TWINS, counted_campaign, make_job
+from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, make_job
 
 
 def session(folder: Path, **keys: Any) -> closing[CampaignState]:
     state = CampaignState(folder, from_document({"targets": [{"system": "etcd"}], **keys}), lambda _: None)
-    state.append("session", pid=1, length_s=9, kinds={})
+    state.append("session", pid=1, length_s=9, fault_types={})
     return closing(state)
 
 
@@ -58,7 +58,7 @@ def test_each_size_gets_low_thresholds_in_half_of_its_runs_unless_the_plan_says(
 def test_a_repeat_has_the_same_plan(tmp_path: Path) -> None:
     with session(tmp_path) as state:
         _, job = next_jobs(state, 2)
-        state.count(job, JobOutcome(unknown=1, unknowns=[JobProblem("starved", job.seed)], lost=True))
+        state.count(job, JobOutcome(inconclusive=1, inconclusive_runs=[JobProblem("starved", job.seed)], lost=True))
     run = plan_of(state.plan, state.waiting[0].job)
     assert run.replace(name=job.id) == plan_of(state.plan, job)
     assert set(run.nemesis.scenarios or ()) > set(job.scenarios)
@@ -78,18 +78,18 @@ def test_a_run_gets_spares_or_more_time_only_for_a_scenario_that_needs_them(tmp_
 @pytest.mark.parametrize(
     ("keys", "lacking"),
     [
-        ({"fault_sets": {"all": ["kill"]}}, "long-cut"),
+        ({"fault_sets": {"all": ["kill"]}}, "long-partition"),
         ({"hosts": {"unsupported_faults": ["delay"]}}, "slow-election"),
         ({"hosts": {"ensembles": ["a,b,c,d,e"]}}, "member-change"),
     ],
 )
-def test_no_run_gets_a_scenario_that_its_kinds_or_hosts_rule_out(keys: dict[str, Any], lacking: str) -> None:
+def test_no_run_gets_a_scenario_that_its_fault_types_or_hosts_rule_out(keys: dict[str, Any], lacking: str) -> None:
     plan = from_document({"targets": [{"system": "etcd"}], **keys})
     possible = possible_scenarios(plan, Job("h1", "hosts", plan.hosts.ensembles[0], "etcd", 3, "all"))
     assert {"failover", lacking}.intersection(possible) == {"failover"}
 
 
-def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_night_and_combinations_vary() -> None:
+def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_campaign_and_combinations_vary() -> None:
     swarm, jobs = Swarm(), [make_job(number) for number in range(300)]
     for job in jobs:
         job.scenarios = swarm.choose(job, SCENARIOS)
@@ -104,32 +104,34 @@ def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_night_and_comb
 def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_path: Path) -> None:
     with session(tmp_path) as state:
         _, job = next_jobs(state, 2)
-        state.count(job, JobOutcome(valid=1, coverage=Coverage(scenarios={job.scenarios[-1]: Reach(tried)})))
+        state.count(job, JobOutcome(passed=1, coverage=Coverage(scenarios={job.scenarios[-1]: Reach(tried)})))
     jobs = (msgspec.structs.replace(job, seed=seed) for seed in range(20))
     firsts = {state.totals.swarms["etcd"].choose(each, job.scenarios)[0] for each in jobs}
     assert (firsts == {job.scenarios[-1]}) != tried
 
 
-def test_the_slow_twin_begins_with_the_scenarios_that_race_with_an_event() -> None:
-    chosen = Swarm().choose(make_job(1), SCENARIOS, has_fast_twin=True)
+def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_with_an_event() -> None:
+    chosen = Swarm().choose(make_job(1), SCENARIOS, has_fast_variant=True)
     assert [SCENARIOS[name].is_race for name in chosen[:3]] == [True] * 3
 
 
-def test_the_morning_adds_up_twins_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
+def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
     fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="Load")}
     runs = {"etcd-fast": fast, "etcd": fast | {"failover": Reach(1, 1)}}
-    outcomes = ((name, JobOutcome(valid=1, coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
-    folder = counted_campaign(tmp_path / "night", TWINS[2:], *outcomes)
+    outcomes = ((name, JobOutcome(passed=1, coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
+    folder = counted_campaign(tmp_path / "night", WITH_FAST_VARIANTS[2:], *outcomes)
     report.write(folder)
-    morning, summary = results.read(folder), msgspec.json.decode((folder / "summary.json").read_bytes())
-    assert [(gap.names, gap.why) for gap in morning.gaps if gap.subject == "scenario"] == [(("snapshot",), "Load")]
+    campaign_report, summary = results.read(folder), msgspec.json.decode((folder / "summary.json").read_bytes())
+    assert [(gap.names, gap.why) for gap in campaign_report.gaps if gap.subject == "scenario"] == [
+        (("snapshot",), "Load")
+    ]
     assert [(row["scenarios"]["stale-voter"]["reached"], row["snapshots"]) for row in summary["by_system"]] == [
         (2, 4)
     ] * 2
-    assert morning.reached["etcd"].scenarios["stale-voter"] == Reach(6, 4)
+    assert campaign_report.reached["etcd"].scenarios["stale-voter"] == Reach(6, 4)
     for text in (
-        terminal.result(morning, verbose=True),
-        markdown.markdown(morning),
+        terminal.result(campaign_report, verbose=True),
+        markdown.markdown(campaign_report),
         (folder / "report.html").read_text(),
     ):
         assert all(part in text for part in ("stale-voter", "8 snapshots", "Load"))

@@ -27,7 +27,7 @@ ensembles = ["lab:3"]
 [[targets]]
 system = "systems/toy.toml"
 servers = [3]
-promises = ["checks/own.py:always"]
+guarantees = ["checks/own.py:always"]
 """
 LOAD = """
 import sys, msgspec
@@ -80,7 +80,7 @@ def test_a_worker_loads_the_plan_with_its_files_uploads_and_checks_from_the_kit_
 
 
 def test_uploads_that_are_too_large_for_the_workers_are_refused(project: Path) -> None:
-    (project / "campaign.toml").write_text(PLAN.partition("promises")[0])
+    (project / "campaign.toml").write_text(PLAN.partition("guarantees")[0])
     with (project / "far-1.2").open("wb") as file:
         file.truncate(messages.BYTES_MAX + 1)
     with pytest.raises(UsageError, match=r"256 MB is the most; the largest is .*far-1\.2"):

@@ -72,13 +72,13 @@ LOGINS = {
 """Of the user with sudo, by host: a line of sudoers, and the .bashrc."""
 
 FAULTS: list[dict[str, Any]] = [
-    {"kind": "clock", "params": {"change": "jump", "offset_ms": 100}},
-    {"kind": "slow", "shape": "isolate", "params": {"bytes_per_s": 20_000}},
-    {"kind": "partition", "shape": "isolate"},
-    {"kind": "pause"},
+    {"type": "clock", "params": {"change": "jump", "offset_ms": 100}},
+    {"type": "slow", "shape": "isolate", "params": {"bytes_per_s": 20_000}},
+    {"type": "partition", "shape": "isolate"},
+    {"type": "pause"},
 ]
-KILL = {"kind": "kill"}
-FULL = {"kind": "disk-full"}
+KILL = {"type": "kill"}
+FULL = {"type": "disk-full"}
 SEED = 37
 """With it, `clock`, `pause` and the last fault hit three different servers."""
 
@@ -135,10 +135,10 @@ class Site:
             | {"id": f"f{number}", "targets": "random", "at_s": (0.6 + 0.4 * number) * pace, "for_s": for_s * pace}
             for number, fault in enumerate([*FAULTS, last], 1)
         ]
-        acts = {"majority_at_s": 3, "everyone_at_s": 8, "duration_s": 12}
+        phases = {"majority_at_s": 3, "everyone_at_s": 8, "duration_s": 12}
         schedule = {"schema": 2, "seed": SEED, "servers": 3, "calm_s": 1, "faults": planned}
         (home / "schedule.json").write_text(
-            json.dumps(schedule | {phase: (for_s + s) * pace for phase, s in acts.items()})
+            json.dumps(schedule | {phase: (for_s + s) * pace for phase, s in phases.items()})
         )
         (home / "plan.toml").write_text(
             f"time.start_s = {60 * pace}\nsystem.onethrone.tick_ms = {500 * pace}\n"
@@ -223,18 +223,18 @@ def run(site: Site) -> Path:
     return latest_run(site.box.home / "whole")
 
 
-def test_servers_are_deployed_and_keep_their_promises(run: Path) -> None:
+def test_servers_are_deployed_and_keep_their_guarantees(run: Path) -> None:
     verdict = check(run)
     assert not verdict.violations
     # On a busy machine, acts as short as these may end before the servers converge.
-    undecided = {result.name for result in verdict.results if result.status in ("unknown", "not judged")}
+    undecided = {result.name for result in verdict.results if result.status in ("inconclusive", "not checked")}
     assert undecided - {"linearizable"} <= {"convergence", "availability"}  # our server has no lists
 
 
 def test_each_fault_has_evidence_and_is_undone(run: Path) -> None:
     done = [op for op in read(run) if op.process == "nemesis" and op.type == "ok" and op.value["evidence"]]
     for step in ("start", "stop"):
-        assert {op.f for op in done if op.value["step"] == step} == {fault["kind"] for fault in [*FAULTS, KILL]}
+        assert {op.f for op in done if op.value["step"] == step} == {fault["type"] for fault in [*FAULTS, KILL]}
 
 
 def test_cut_connections_lose_no_event(run: Path) -> None:
@@ -265,7 +265,7 @@ def test_hosts_undo_what_a_killed_controller_did_and_clean_removes_its_files(sit
     for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /"):
         assert re.search(trace, during, re.M), during
     disappears("the faults", lambda: site.seen(IN_FORCE), killed, heal_after_s)
-    assert "cut-off" in {reason.code for reason in check(site.box.home / "killed" / "latest").unknown}
+    assert "cut-off" in {reason.code for reason in check(site.box.home / "killed" / "latest").inconclusive}
     disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * heal_after_s)
     wait_for_exit(controller, 60)
     assert site.box.onethrone("heal", *site.options).count("is undone and removed") == len(HOSTS)

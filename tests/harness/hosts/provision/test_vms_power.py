@@ -32,7 +32,7 @@ PLAN = """
 system.onethrone.tick_ms = 1000
 time = { start_s = 300, collect_s = 300 }
 nemesis = { settle_s = 300, heal_after_s = 120 }
-bounds.convergence_s = 60
+deadlines.convergence_s = 60
 workload.deadline_s = 10
 """
 """For machines without KVM.  Each fault waits until all servers follow one leader again."""
@@ -57,7 +57,7 @@ def hosts() -> Iterator[Hosts]:
         yield vm_hosts
 
 
-def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str = "", act_s: float = 2) -> Path:
+def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str = "", phase_s: float = 2) -> Path:
     """The folder of a complete run, in which each of these faults was verified and undone."""
     assert hosts.power_command is not None
     (folder / "plan.toml").write_text(
@@ -65,8 +65,13 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
         f"power_command = {json.dumps(shlex.join(hosts.power_command.command))}\n"
     )
     # The acts wait for a server only if it is down by then, and a slow machine takes its time to lose its power.
-    over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + (25 if faults[-1]["kind"] == "power-cut" else 5)
-    times = {"calm_s": 1, "majority_at_s": over_s, "everyone_at_s": over_s + act_s, "duration_s": over_s + 2 * act_s}
+    over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + (25 if faults[-1]["type"] == "power-cut" else 5)
+    times = {
+        "calm_s": 1,
+        "majority_at_s": over_s,
+        "everyone_at_s": over_s + phase_s,
+        "duration_s": over_s + 2 * phase_s,
+    }
     named = [{"id": f"f{number}", **fault} for number, fault in enumerate(faults, 1)]
     (folder / "schedule.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": named}))
     options = ("--plan", folder / "plan.toml", "--schedule", folder / "schedule.json", "--results", folder)
@@ -83,9 +88,9 @@ def steps(ops: list[Op], step: str, outcome: str) -> list[Op]:
     return [op for op in ops if op.process == "nemesis" and op.type == outcome and op.value["step"] == step]
 
 
-def run_with_bug(hosts: Hosts, folder: Path, bug: str, kind: str) -> Path:
+def run_with_bug(hosts: Hosts, folder: Path, bug: str, fault_type: str) -> Path:
     targets, plan, _ = BUGS[bug]
-    fault = {"kind": kind, "at_s": 5, "for_s": 2, "targets": targets}
+    fault = {"type": fault_type, "at_s": 5, "for_s": 2, "targets": targets}
     return run_with(hosts, folder, [fault], f"{plan}ensemble.bug = '{bug}'\n")
 
 
@@ -95,7 +100,7 @@ def test_a_server_that_does_not_sync_is_caught_by_a_power_cut(hosts: Hosts, tmp_
         with Remote(name, hosts.ssh_config) as remote:
             remote.run(LATE_WRITEBACK, deadline_s=120)
     run = run_with_bug(hosts, tmp_path, bug, "power-cut")
-    assert BUGS[bug][2] in check(run).broken
+    assert BUGS[bug][2] in check(run).violated
     replayed = onethrone("replay", run, "--json")
     assert json.loads(replayed.stdout)["verdict_same"] is True, replayed.stdout
 
@@ -105,7 +110,7 @@ def test_a_server_that_does_not_sync_loses_nothing_by_a_kill(tmp_path: Path, bug
     """The same run, on a lab: a kill needs no machine."""
     with registry.hosts_for(registry.parse("lab:3")) as lab:
         verdict = check(run_with_bug(lab, tmp_path, bug, "kill"))
-    assert not verdict.broken
+    assert not verdict.violated
     assert {"epochs", BUGS[bug][2]} <= {result.name for result in verdict.results if result.valid is True}
 
 
@@ -119,23 +124,25 @@ def test_a_machine_keeps_its_files_apart_from_the_image_and_the_others(hosts: Ho
 def test_machines_suffer_faults_of_their_links_disks_and_servers(hosts: Hosts, tmp_path: Path) -> None:
     of_links: dict[str, dict[str, Any]] = {
         "reorder": {"percent": 30, "delay_ms": 50},
-        **{kind: {"percent": 10} for kind in ("duplicate", "corrupt", "loss")},
-        **{kind: {"bytes_per_s": 20_000} for kind in ("rate", "slow")},
+        **{fault_type: {"percent": 10} for fault_type in ("duplicate", "corrupt", "loss")},
+        **{fault_type: {"bytes_per_s": 20_000} for fault_type in ("rate", "slow")},
         "flap": {"cut_ms": 500, "whole_ms": 500},
         "hold": {},
         "partition": {},
     }
-    kinds: list[dict[str, Any]] = [
-        *({"kind": kind, "shape": "isolate", "params": params} for kind, params in of_links.items()),
-        {"kind": "clock", "params": {"change": "jump", "offset_ms": 1000}},
-        {"kind": "pause"},
-        {"kind": "disk-slow", "params": {"delay_ms": 100}},
-        {"kind": "disk-failing"},
-        {"kind": "host-kill"},
+    fault_types: list[dict[str, Any]] = [
+        *({"type": fault_type, "shape": "isolate", "params": params} for fault_type, params in of_links.items()),
+        {"type": "clock", "params": {"change": "jump", "offset_ms": 1000}},
+        {"type": "pause"},
+        {"type": "disk-slow", "params": {"delay_ms": 100}},
+        {"type": "disk-failing"},
+        {"type": "host-kill"},
     ]
-    faults = [{**kind, "at_s": 2 + 4 * n, "for_s": 2, "targets": "follower"} for n, kind in enumerate(kinds)]
+    faults = [
+        {**fault_type, "at_s": 2 + 4 * n, "for_s": 2, "targets": "follower"} for n, fault_type in enumerate(fault_types)
+    ]
     run = run_with(hosts, tmp_path, faults)
-    assert not check(run).broken
+    assert not check(run).violated
     shown = {op.f: one for op in steps(list(read(run)), "stop", "ok") for one in op.value["evidence"].values()}
     assert shown["disk-slow"]["mean_ms"] >= 100
     assert shown["disk-failing"]["syncs"] > 0
@@ -187,9 +194,9 @@ def origins(op: Op, readings: list[Reading]) -> tuple[float, float]:
     return earliest - op.latest, latest - op.earliest
 
 
-def test_the_times_of_a_leader_that_was_frozen_are_right_and_it_is_not_accused(hosts: Hosts, tmp_path: Path) -> None:
+def test_the_times_of_a_leader_that_was_frozen_are_right_and_it_is_not_blamed(hosts: Hosts, tmp_path: Path) -> None:
     with clocks_read(hosts) as readings:
-        run = run_with(hosts, tmp_path, [{"kind": "freeze", "at_s": 5, "for_s": 15, "targets": "leader"}], act_s=10)
+        run = run_with(hosts, tmp_path, [{"type": "freeze", "at_s": 5, "for_s": 15, "targets": "leader"}], phase_s=10)
     ops = list(read(run))
     (frozen,), (thawing,) = steps(ops, "start", "ok"), steps(ops, "stop", "invoke")
     (leader,) = frozen.value["hosts"]

@@ -21,7 +21,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         yield World(tmp_path_factory.mktemp("w"), stack)
 
 
-def test_there_are_as_many_variants_as_were_promised() -> None:
+def test_there_are_as_many_variants_as_were_guaranteed() -> None:
     assert len(VARIANTS) >= 60
 
 

@@ -13,14 +13,14 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.changes.elections import Election
 from onethrone.harness.report.elections.election_view import ElectionView
 from onethrone.harness.report.outputs.page import render
-from tests.checker.story import Story, cut, good
+from tests.checker.history_builder import HistoryBuilder, good, partition
 from tests.support.outputs import texts
 from tests.support.paths import TESTS
 
 MS = 1_000_000
 
 
-class Raft(Story):
+class Raft(HistoryBuilder):
     """Servers without phases, whose timeout is a second.  n1 leads term 2 from 1 s on."""
 
     def __init__(self, n: int = 3) -> None:
@@ -50,80 +50,80 @@ class Raft(Story):
         self.wins("n2", 3, at + 0.2, "n3")
 
 
-def view_of(story: Story, folder: Path, end: float = 20) -> dict[str, Any]:
-    story.phase("end", at=end)
-    story.end(at=end + 1)
-    return build(folder, check(story.write(folder / "history.jsonl")))
+def view_of(builder: HistoryBuilder, folder: Path, end: float = 20) -> dict[str, Any]:
+    builder.phase("end", at=end)
+    builder.end(at=end + 1)
+    return build(folder, check(builder.write(folder / "history.jsonl")))
 
 
-def elections(story: Story, folder: Path) -> ElectionView:
-    view: ElectionView = view_of(story, folder)["elections"]
+def elections(builder: HistoryBuilder, folder: Path) -> ElectionView:
+    view: ElectionView = view_of(builder, folder)["elections"]
     return view
 
 
-def on_leader(kind: str, effect: str, end: float | None = None, **fields: Any) -> Callable[[Raft], None]:
-    def happen(story: Raft) -> None:
-        story.fault("f1", kind, [{effect: ["n1"]}] if effect else [], begin=5, end=end, hosts=["n1"], **fields)
-        story.replaced()
+def on_leader(fault_type: str, effect: str, end: float | None = None, **fields: Any) -> Callable[[Raft], None]:
+    def happen(builder: Raft) -> None:
+        builder.fault("f1", fault_type, [{effect: ["n1"]}] if effect else [], begin=5, end=end, hosts=["n1"], **fields)
+        builder.replaced()
 
     return happen
 
 
-def cut_off(story: Raft) -> None:
-    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=5)
-    story.replaced()
+def isolated(builder: Raft) -> None:
+    builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=5)
+    builder.replaced()
 
 
-def paused_briefly_then_killed(story: Raft) -> None:
-    story.fault("f0", "pause", [{"paused": ["n1"]}], begin=4.9, end=5.2)
-    on_leader("kill", "down")(story)
+def paused_briefly_then_killed(builder: Raft) -> None:
+    builder.fault("f0", "pause", [{"paused": ["n1"]}], begin=4.9, end=5.2)
+    on_leader("kill", "down")(builder)
 
 
-def cut_off_then_killed(story: Raft) -> None:
-    cut_off(story)
-    story.fault("f2", "kill", [{"down": ["n1"]}], begin=5.5)
+def isolated_then_killed(builder: Raft) -> None:
+    isolated(builder)
+    builder.fault("f2", "kill", [{"down": ["n1"]}], begin=5.5)
 
 
-def followers_go(story: Raft) -> None:
-    story.fault("f1", "kill", [{"down": ["n2"]}], begin=3)
-    story.fault("f2", "pause", [{"paused": ["n3"]}], begin=5)
-    story.says("n1", "LOOKING", 6)
+def followers_go(builder: Raft) -> None:
+    builder.fault("f1", "kill", [{"down": ["n2"]}], begin=3)
+    builder.fault("f2", "pause", [{"paused": ["n3"]}], begin=5)
+    builder.says("n1", "LOOKING", 6)
 
 
-def crashes(story: Raft) -> None:
-    story.fault("f1", "kill", [{"down": ["n3"]}], begin=2, end=3)
-    story.says("n3", "FOLLOWING", 3.5, leader=1, epoch=2)
-    story.stopped("n1", at=5)
-    story.replaced()
+def crashes(builder: Raft) -> None:
+    builder.fault("f1", "kill", [{"down": ["n3"]}], begin=2, end=3)
+    builder.says("n3", "FOLLOWING", 3.5, leader=1, epoch=2)
+    builder.stopped("n1", at=5)
+    builder.replaced()
 
 
-def crashes_on_a_full_disk(story: Raft) -> None:
-    story.fault("f1", "disk-full", [{"disk": ["n1"]}], begin=4)
-    story.stopped("n1", at=5)
-    story.replaced()
+def crashes_on_a_full_disk(builder: Raft) -> None:
+    builder.fault("f1", "disk-full", [{"disk": ["n1"]}], begin=4)
+    builder.stopped("n1", at=5)
+    builder.replaced()
 
 
-def follower_times_out(story: Raft) -> None:
-    story.fault("f1", "loss", [{"degraded": {"n2": ["n1"]}}], begin=4)
-    story.replaced()
+def follower_times_out(builder: Raft) -> None:
+    builder.fault("f1", "loss", [{"degraded": {"n2": ["n1"]}}], begin=4)
+    builder.replaced()
 
 
-def resigns_beside_an_isolated_candidate(story: Raft) -> None:
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2)
-    story.campaigns("n3", 7, at=3)
-    story.says("n1", "LOOKING", 5)
+def resigns_beside_an_isolated_candidate(builder: Raft) -> None:
+    builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=2)
+    builder.campaigns("n3", 7, at=3)
+    builder.says("n1", "LOOKING", 5)
 
 
-def followers_give_up(story: Raft) -> None:
-    story.add("n1", "info", "starved", {"late_ns": 900 * MS}, at=4.5)
-    story.add("n1", "info", "recovered", {"longest_ns": 900 * MS, "lasted_ns": 1900 * MS}, at=6.4)
-    story.says("n2", "LOOKING", 5)
-    story.says("n3", "LOOKING", 5.1)
-    story.says("n1", "LOOKING", 5.5)
+def followers_give_up(builder: Raft) -> None:
+    builder.add("n1", "info", "starved", {"late_ns": 900 * MS}, at=4.5)
+    builder.add("n1", "info", "recovered", {"longest_ns": 900 * MS, "lasted_ns": 1900 * MS}, at=6.4)
+    builder.says("n2", "LOOKING", 5)
+    builder.says("n3", "LOOKING", 5.1)
+    builder.says("n1", "LOOKING", 5.5)
 
 
-def rival_of_the_same_term(story: Raft) -> None:
-    story.says("n2", "LEADING", 5, epoch=2, established=True)
+def rival_of_the_same_term(builder: Raft) -> None:
+    builder.says("n2", "LEADING", 5, epoch=2, established=True)
 
 
 @pytest.mark.parametrize(
@@ -136,8 +136,8 @@ def rival_of_the_same_term(story: Raft) -> None:
         (on_leader("pause", "paused", end=5.9), "n1 had just been paused (pause f1).", True),
         (on_leader("step-down", "", end=7), "n1 was asked to step down (step-down f1).", False),
         (paused_briefly_then_killed, "n1 was killed (kill f1).", False),
-        (cut_off, "n1 was cut off from n2 and n3 (partition f1).", False),
-        (cut_off_then_killed, "n1 was cut off from n2 and n3 (partition f1).", False),
+        (isolated, "n1 was cut off from n2 and n3 (partition f1).", False),
+        (isolated_then_killed, "n1 was cut off from n2 and n3 (partition f1).", False),
         (followers_go, "n1 lost n2 and n3, and thus its quorum (pause f2).", False),
         (crashes, "n1 crashed, although no fault had taken it down.", False),
         (crashes_on_a_full_disk, "n1 crashed, although no fault had taken it down, during full disk f1.", False),
@@ -153,21 +153,21 @@ def rival_of_the_same_term(story: Raft) -> None:
     ids=lambda value: getattr(value, "__name__", ""),
 )
 def test_why_a_leader_fell(tmp_path: Path, happen: Callable[[Raft], None], why: str, inferred: bool) -> None:
-    story = Raft()
-    happen(story)
-    _, row = elections(story, tmp_path).changes.rows
+    builder = Raft()
+    happen(builder)
+    _, row = elections(builder, tmp_path).changes.rows
     assert (row.why, row.change.inferred) == (why, inferred)
 
 
 def returning_follower(**reason: Any) -> Raft:
-    story = Raft()
-    story.fault("a", "partition", cut("n3", "n1 n2"), begin=3, end=13, hosts=["n3"])
-    story.fault("b", "pause", [{"paused": ["n1"]}], begin=12, end=12.6)  # too late to be the cause
+    builder = Raft()
+    builder.fault("a", "partition", partition("n3", "n1 n2"), begin=3, end=13, hosts=["n3"])
+    builder.fault("b", "pause", [{"paused": ["n1"]}], begin=12, end=12.6)  # too late to be the cause
     for term in range(3, 9):
-        story.says("n3", "LOOKING", term + 1.5, **({"candidate_epoch": term} if reason else {}))
-    story.says("n1", "LOOKING", 13.05, **reason)
-    story.wins("n1", 10, at=14.5)
-    return story
+        builder.says("n3", "LOOKING", term + 1.5, **({"candidate_epoch": term} if reason else {}))
+    builder.says("n1", "LOOKING", 13.05, **reason)
+    builder.wins("n1", 10, at=14.5)
+    return builder
 
 
 def test_a_returning_follower_is_named_with_its_term_its_partition_and_the_leaders_own_line(tmp_path: Path) -> None:
@@ -202,66 +202,66 @@ def test_the_phases_add_up_to_the_checkers_time_without_a_leader(tmp_path: Path)
 
 
 def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_path: Path) -> None:
-    story = Raft()
-    story.fault("f1", "kill", [{"down": ["n1"]}], begin=4.98)
-    story.fault("f2", "pause", [{"paused": ["n2"]}], begin=6, end=9.98)
-    story.replaced(at=11.79)
-    view = elections(story, tmp_path)
+    builder = Raft()
+    builder.fault("f1", "kill", [{"down": ["n1"]}], begin=4.98)
+    builder.fault("f2", "pause", [{"paused": ["n2"]}], begin=6, end=9.98)
+    builder.replaced(at=11.79)
+    view = elections(builder, tmp_path)
     election = view.changes.rows[1].change
     assert isinstance(election, Election)
     assert election.with_majority == [(5_000 * MS, 6_000 * MS), (10_000 * MS, 12_000 * MS)]
     assert election.no_majority_ns == 4_000 * MS
     assert "There is a healthy majority again, 5.00 s after the leader fell." in [
-        line.text for line in view.story.lines
+        line.text for line in view.explanation.lines
     ]
 
 
-def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_story(tmp_path: Path) -> None:
-    story = Raft()
-    story.says("n1", "LOOKING", 20.1)
-    story.wins("n2", 3, at=20.2)
-    story.stopped("n1", at=20.3)
-    view = elections(story, tmp_path)
-    assert ([row.leader for row in view.changes.rows], view.story.lines) == (["n1"], [])
+def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_explanation(tmp_path: Path) -> None:
+    builder = Raft()
+    builder.says("n1", "LOOKING", 20.1)
+    builder.wins("n2", 3, at=20.2)
+    builder.stopped("n1", at=20.3)
+    view = elections(builder, tmp_path)
+    assert ([row.leader for row in view.changes.rows], view.explanation.lines) == (["n1"], [])
 
 
 def test_a_failed_poll_is_no_election(tmp_path: Path) -> None:
-    story = Raft()
-    story.says("n1", "LEADING", 5, epoch=2)
-    story.says("n1", "LEADING", 6, epoch=2, established=True)
-    assert elections(story, tmp_path).changes.total == 1
+    builder = Raft()
+    builder.says("n1", "LEADING", 5, epoch=2)
+    builder.says("n1", "LEADING", 6, epoch=2, established=True)
+    assert elections(builder, tmp_path).changes.total == 1
 
 
 def test_followers_that_never_reported_are_not_said_to_have_given_up(tmp_path: Path) -> None:
-    story = Raft()
-    story.drop("state", at=1.01)
-    story.says("n2", "LEADING", 5, epoch=2, established=True)
-    assert elections(story, tmp_path).changes.rows[1].why == "n1 was replaced for no known reason."
+    builder = Raft()
+    builder.drop("state", at=1.01)
+    builder.says("n2", "LEADING", 5, epoch=2, established=True)
+    assert elections(builder, tmp_path).changes.rows[1].why == "n1 was replaced for no known reason."
 
 
 def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:
-    story = Raft()
-    story.drop("state", at=1)
-    story.drop("state", at=1.01)
-    story.wins("n1", None, at=1)
-    story.fault("f1", "kill", [{"down": ["n1"]}], begin=5)
-    story.wins("n2", None, at=6, followers="n3")
-    view = elections(story, tmp_path)
+    builder = Raft()
+    builder.drop("state", at=1)
+    builder.drop("state", at=1.01)
+    builder.wins("n1", None, at=1)
+    builder.fault("f1", "kill", [{"down": ["n1"]}], begin=5)
+    builder.wins("n2", None, at=6, followers="n3")
+    view = elections(builder, tmp_path)
     assert [(row.why, row.leader, row.change.epoch) for row in view.changes.rows] == [
         ("", "n1", None),
         ("n1 was killed (kill f1).", "n2", None),
     ]
-    assert view.story.lines[-1].text == "n2 becomes the leader, after 990 ms without a leader."
+    assert view.explanation.lines[-1].text == "n2 becomes the leader, after 990 ms without a leader."
 
 
 def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None:
-    story = Raft()
-    story.fault("f1", "kill", [{"down": ["n1"]}], begin=5)
-    story.fault("f2", "pause", [{"paused": ["n2"]}], begin=5, end=13)
+    builder = Raft()
+    builder.fault("f1", "kill", [{"down": ["n1"]}], begin=5)
+    builder.fault("f2", "pause", [{"paused": ["n2"]}], begin=5, end=13)
     for term in range(3, 10):
-        story.campaigns("n3", term, at=term + 3)
-    story.wins("n3", 9, at=13.1, followers="n2")
-    (stretch,) = elections(story, tmp_path).stretches
+        builder.campaigns("n3", term, at=term + 3)
+    builder.wins("n3", 9, at=13.1, followers="n2")
+    (stretch,) = elections(builder, tmp_path).stretches
     assert [server.text for server in stretch.servers] == [
         "n1 was down for 8.09 s (kill f1).",
         "n2 was paused for 8.00 s (pause f2).",
@@ -271,14 +271,14 @@ def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None
 
 
 def test_a_peer_answers_from_its_first_report_after_a_restart(tmp_path: Path) -> None:
-    story = Raft()
-    story.fault("f1", "kill", [{"down": ["n1", "n2"]}], begin=5, end=6)
-    story.campaigns("n3", 3, at=5.02)
+    builder = Raft()
+    builder.fault("f1", "kill", [{"down": ["n1", "n2"]}], begin=5, end=6)
+    builder.campaigns("n3", 3, at=5.02)
     for host in ("n1", "n2"):
-        story.started(host, at=6.1)
-        story.says(host, "LOOKING", 7.02)
-    story.wins("n3", 3, at=10.02)
-    (stretch,) = elections(story, tmp_path).stretches
+        builder.started(host, at=6.1)
+        builder.says(host, "LOOKING", 7.02)
+    builder.wins("n3", 3, at=10.02)
+    (stretch,) = elections(builder, tmp_path).stretches
     assert stretch.servers[2].text == (
         "n3 campaigned up to term 3 for 2.00 s, with no answers from n1 and n2 (kill f1); "
         "it campaigned up to term 3 for 3.00 s, waiting for votes."
@@ -293,24 +293,24 @@ def test_the_servers_of_a_real_violation_waited_for_tcp() -> None:
 
 
 def test_a_backoff_that_the_servers_did_without_is_not_blamed(tmp_path: Path) -> None:
-    story = Raft()
-    story.fault("f1", "partition", cut("n1", "n2", "n3"), begin=3, end=5)
-    for _, _, op in story.entries[-1:]:
+    builder = Raft()
+    builder.fault("f1", "partition", partition("n1", "n2", "n3"), begin=3, end=5)
+    for _, _, op in builder.entries[-1:]:
         op.value["evidence"] = {"n2": {"silent_ms": {"10.0.0.1:7": 30_000}}}
-    story.campaigns("n2", 3, at=4)
-    story.says("n1", "LOOKING", 4)
-    story.wins("n2", 3, at=9)
-    (stretch,) = elections(story, tmp_path).stretches
+    builder.campaigns("n2", 3, at=4)
+    builder.says("n1", "LOOKING", 4)
+    builder.wins("n2", 3, at=9)
+    (stretch,) = elections(builder, tmp_path).stretches
     assert stretch.servers[1].text.endswith("it campaigned up to term 3 for 3.98 s, waiting for votes.")
 
 
 @pytest.mark.parametrize(("falls", "figures"), [(9, []), (10, ["Median"]), (20, ["Median", "90th percentile"])])
 def test_few_elections_get_no_chart_and_no_percentile(tmp_path: Path, falls: int, figures: list[str]) -> None:
-    story = Raft()
+    builder = Raft()
     for fall in range(falls):
-        story.says("n1", "LOOKING", 2 + fall / 2)
-        story.wins("n1", 3 + fall, at=2.2 + fall / 2)
-    section = render(view_of(story, tmp_path), "").partition('<section id="elections"')[2].partition("</section>")[0]
+        builder.says("n1", "LOOKING", 2 + fall / 2)
+        builder.wins("n1", 3 + fall, at=2.2 + fall / 2)
+    section = render(view_of(builder, tmp_path), "").partition('<section id="elections"')[2].partition("</section>")[0]
     headings = texts("<th .*?</th>", section)
     assert [heading for heading in headings if heading in ("Median", "90th percentile")] == figures
     assert "Detection" not in headings  # the leader itself was always the first to know

@@ -14,24 +14,24 @@ from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build
 from onethrone.harness.report.elections.groups import BARS_MAX, ELECTIONS_MAX, GROUPS_MAX, histories_of
 from onethrone.harness.report.outputs.page import render
+from tests.checker.history_builder import HistoryBuilder, good, partition
 from tests.checker.many_groups import HOSTS, with_groups
-from tests.checker.story import Story, cut, good
 from tests.support.group_histories import led, together
 from tests.support.verdicts import verdict_with
 
 
-def view_of(story: Story, folder: Path, group: str | None = None) -> dict[str, Any]:
-    history = story.write(folder / "history.jsonl")
+def view_of(builder: HistoryBuilder, folder: Path, group: str | None = None) -> dict[str, Any]:
+    history = builder.write(folder / "history.jsonl")
     return build(history, check(history), group)
 
 
 def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Path) -> None:
     users = led(("n2", 1, 2.0), ("n3", 2, 5.0))
     users.state("n2", at=4.0)
-    story = together(orders=led(("n1", 1, 1.0)), users=users)
-    story.stopped("n1", at=8.0)
-    story.fault("f1", "host-kill", [{"down": ["n3"]}], begin=8.98, hosts=["n3"])
-    view = view_of(story, tmp_path, "orders")
+    builder = together(orders=led(("n1", 1, 1.0)), users=users)
+    builder.stopped("n1", at=8.0)
+    builder.fault("f1", "host-kill", [{"down": ["n3"]}], begin=8.98, hosts=["n3"])
+    view = view_of(builder, tmp_path, "orders")
     rows = {row["key"]: row for row in view["groups"]}
     bars = {name: [tuple(bar.values()) for bar in row["bars"]] for name, row in rows.items()}
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
@@ -47,44 +47,44 @@ def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explai
     twice = led(("n1", 1, 1.0), ("n2", 1, 8.0))
     twice.state("n3", at=3.0)
     twice.follow("n3", "n1", 1, at=4.0)
-    story = together(late=led(("n2", 1, 6.0)), twice=twice)
+    builder = together(late=led(("n2", 1, 6.0)), twice=twice)
 
     def cause(view: dict[str, Any]) -> str:
-        (waited,) = (card for card in view["violated"] if card.promise == "convergence")
-        return str(waited.rows[0].story.why)
+        (waited,) = (card for card in view["violated"] if card.guarantee == "convergence")
+        return str(waited.rows[0].explanation.why)
 
-    view = view_of(story, tmp_path)
+    view = view_of(builder, tmp_path)
     assert [row["key"] for row in view["groups"]] == ["twice", "late"]
     assert "had no common leader" in cause(view)
-    assert {row["promise"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
+    assert {row["guarantee"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
 
-    assert cause(view_of(story, tmp_path, "late")) == cause(view)
+    assert cause(view_of(builder, tmp_path, "late")) == cause(view)
 
 
 def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tmp_path: Path) -> None:
-    story = together(orders=good(), users=good())
-    story.drop("read-all", at=8.1)
-    story.drop("read-all", at=8.1 + 0.01)
-    story.read_all("n1", [[2, 5]], at=8.1)
-    assert "leads" not in str(view_of(story, tmp_path)["opening"])
+    builder = together(orders=good(), users=good())
+    builder.drop("read-all", at=8.1)
+    builder.drop("read-all", at=8.1 + 0.01)
+    builder.read_all("n1", [[2, 5]], at=8.1)
+    assert "leads" not in str(view_of(builder, tmp_path)["opening"])
 
 
 def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:
     """As in a real run, the controller makes the group when it receives the first report, which is older."""
-    story = with_groups({"orders": HOSTS}, Story(5), {})
-    story.add("controller", "info", "group", {"group": "orders", "members": HOSTS}, at=0.05).time = 200_000_000
-    story.fault("f1", "partition", cut("n1 n2", "n3 n4 n5"), begin=1.0)
-    story.end(at=2.0)
-    assert view_of(story, tmp_path)["data"]["connectivity"]["majority"][-1][1] == [0, 1]
+    builder = with_groups({"orders": HOSTS}, HistoryBuilder(5), {})
+    builder.add("controller", "info", "group", {"group": "orders", "members": HOSTS}, at=0.05).time = 200_000_000
+    builder.fault("f1", "partition", partition("n1 n2", "n3 n4 n5"), begin=1.0)
+    builder.end(at=2.0)
+    assert view_of(builder, tmp_path)["data"]["connectivity"]["majority"][-1][1] == [0, 1]
 
 
 @pytest.mark.slow
 def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> None:
     groups = {f"s{number}": ["n1"] for number in range(GROUPS_MAX + 1)}
-    story = Story(1)
+    builder = HistoryBuilder(1)
     for epoch in range(1, 31):
-        story.state("n1", "LEADING", "broadcast", at=epoch, epoch=epoch, established=True)
-    history = with_groups(groups, story).write(tmp_path / "history.jsonl")
+        builder.state("n1", "LEADING", "broadcast", at=epoch, epoch=epoch, established=True)
+    history = with_groups(groups, builder).write(tmp_path / "history.jsonl")
     verdict = verdict_with()
     verdict.groups = dict.fromkeys(groups, GroupVerdict(True, [], 30, 0.0, 0.0))
     view = build(history, verdict)
@@ -99,20 +99,20 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
 
 
 def test_the_timeline_has_the_groups_whose_ops_fit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    story = together(a=good(), b=good(), c=good())
-    assert list(view_of(story, tmp_path)["on_timeline"]) == ["a", "b", "c"]
+    builder = together(a=good(), b=good(), c=good())
+    assert list(view_of(builder, tmp_path)["on_timeline"]) == ["a", "b", "c"]
     ((_, ops),) = histories_of(tmp_path / "history.jsonl", ["b"])
     monkeypatch.setattr("onethrone.harness.report.elections.groups.OPS_MAX", len(ops))
-    view = view_of(story, tmp_path)
+    view = view_of(builder, tmp_path)
     assert list(view["on_timeline"]) == ["a", "b"]
     assert "The timeline has 2 of them" in render(view, "")
 
 
 def test_another_group_is_drawn_as_it_would_be_on_its_own_page(tmp_path: Path) -> None:
-    story = together(orders=led(("n1", 1, 1.0)), users=led(("n2", 1, 2.0), ("n3", 2, 5.0)))
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=6.0)
-    (other,) = view_of(story, tmp_path, "orders")["data"]["groups"]
-    own = view_of(story, tmp_path, "users")["data"]
+    builder = together(orders=led(("n1", 1, 1.0)), users=led(("n2", 1, 2.0), ("n3", 2, 5.0)))
+    builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=6.0)
+    (other,) = view_of(builder, tmp_path, "orders")["data"]["groups"]
+    own = view_of(builder, tmp_path, "users")["data"]
     for key in ("members", "leaderships", "outages", "connectivity"):
         assert other[key] == own[key], key
     assert [lane["s"] for lane in other["lanes"]] == [lane["s"] for lane in own["lanes"]]

@@ -13,11 +13,11 @@ from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
 from onethrone.harness.report.causes.record import RunRecord
-from onethrone.harness.report.changes.takeovers import takeovers_of
-from onethrone.harness.report.next_steps import story_of
+from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
+from onethrone.harness.report.explanation import Explanation, tell
+from onethrone.harness.report.next_steps import explanation_of
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.report.outputs.page import render
-from onethrone.harness.report.story import Story, tell
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.random_leases import LeaseRun
@@ -31,9 +31,9 @@ def timeline_of(script: Script, folder: Path) -> Timeline:
     return Timeline.of(read(script.write(folder)))
 
 
-def opening(script: Script, folder: Path) -> Story:
-    story: Story = build(script.write(folder), check(folder))["opening"]
-    return story
+def opening(script: Script, folder: Path) -> Explanation:
+    explanation: Explanation = build(script.write(folder), check(folder))["opening"]
+    return explanation
 
 
 def raises(script: Script, at_s: float) -> Script:
@@ -42,7 +42,7 @@ def raises(script: Script, at_s: float) -> Script:
 
 def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Script:
     """n2 acts until 20 s, and again from `again_s`."""
-    return Script(**terms).acts("n2", 3, 20, token).acts("n2", again_s, 60, token)  # type: ignore[arg-type]
+    return Script(**terms).works("n2", 3, 20, token).works("n2", again_s, 60, token)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -58,9 +58,9 @@ def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Scrip
         (twice(again_s=40), 2, 2),
         (twice(7, again_s=40), 1, 2),
         (twice(again_s=40).pause("n2", 20.1, 39.9), 1, 2),
-        (twice(again_s=26).acts("n3", 22, 24), 2, 2),
+        (twice(again_s=26).works("n3", 22, 24), 2, 2),
         (twice().add(20.5, "n3", "act", {}), 2, 2),
-        (Script().acts("n2", 3, 20, 1).acts("n2", 20.2, 30, 2), 2, 2),
+        (Script().works("n2", 3, 20, 1).works("n2", 20.2, 30, 2), 2, 2),
     ],
 )
 def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: int, spans: int) -> None:
@@ -68,15 +68,15 @@ def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: i
     assert (len(of_n2), sum(len(leadership.spans) for leadership in of_n2)) == (leaderships, spans)
 
 
-def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Path) -> None:
-    script = Script().acts("n2", 3, 10).acts("n3", 15, 60).acts("n2", 40, 42).pause("n4", 5, 6)
+def test_a_holder_is_not_blamed_for_an_earlier_one_that_works_again(tmp_path: Path) -> None:
+    script = Script().works("n2", 3, 10).works("n3", 15, 60).works("n2", 40, 42).pause("n4", 5, 6)
     assert "n2 stopped, but began again while n3 still acted" in str(opening(script, tmp_path))
 
 
-def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
+def test_the_first_work_reports_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
     script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
     [leadership] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).lease_leaderships.all
-    assert (len(leadership.spans), leadership.acts) == (1, 18)
+    assert (len(leadership.spans), leadership.report_count) == (1, 18)
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -88,7 +88,7 @@ def test_announced_leaderships_are_the_checkers(tmp_path: Path, seed: int) -> No
 
 
 def test_forgotten_leaderships_still_count(tmp_path: Path) -> None:
-    script = twice(again_s=40).acts("n3", 25, 35).acts("n3", 70, 80)
+    script = twice(again_s=40).works("n3", 25, 35).works("n3", 70, 80)
     leaderships = timeline_of(script, tmp_path).lease_leaderships
     leaderships.forget(30 * 10**9)
     assert ([(leadership.host, leadership.since // 10**9) for leadership in leaderships.all], leaderships.count) == (
@@ -104,26 +104,34 @@ def test_the_release_of_the_store_is_not_the_candidates(tmp_path: Path) -> None:
 def test_the_states_of_a_candidate(tmp_path: Path) -> None:
     states = timeline_of(scripts.limit().kill("n2", 70, 75), tmp_path).candidate_states("n2")
     long_states = [(round(state.time / 1e9), state.doing) for state in states if state.doing != "waiting"]
-    assert long_states == [(3, "acting"), (20, "paused"), (50, "acting"), (70, "down")]
+    assert long_states == [(3, "working"), (20, "paused"), (50, "working"), (70, "down")]
 
 
 def taken_over(stores: int = 1) -> Script:
     """n3 takes over at 30 s, while n2 goes on."""
-    return Script(stores=stores).acts("n2", 3).acts("n3", 30)
+    return Script(stores=stores).works("n2", 3).works("n3", 30)
 
 
 @pytest.mark.parametrize(
     ("script", "cause", "fault", "inferred"),
     [
-        pytest.param(taken_over().cut("n2", 20, 50).pause("n2", 28, 28.5), "cut-off", "f1", False, id="not the latest"),
-        pytest.param(taken_over().cut("n2", 6, 7).cut("n2", 20, 50), "cut-off", "f2", False, id="not the first"),
-        pytest.param(taken_over().cut("n2", 20, 22, "refuse").cut("n2", 27, 50), "refused", "f1", True, id="early"),
-        pytest.param(taken_over().cut("n4", 20, 50), "unknown", None, False, id="on another candidate"),
-        pytest.param(taken_over().cut("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the store"),
-        pytest.param(taken_over().cut("n2", 35, 50), "unknown", None, False, id="after the takeover"),
+        pytest.param(
+            taken_over().isolate("n2", 20, 50).pause("n2", 28, 28.5), "isolated", "f1", False, id="not the latest"
+        ),
+        pytest.param(
+            taken_over().isolate("n2", 6, 7).isolate("n2", 20, 50), "isolated", "f2", False, id="not the first"
+        ),
+        pytest.param(
+            taken_over().isolate("n2", 20, 22, "refuse").isolate("n2", 27, 50), "refused", "f1", True, id="early"
+        ),
+        pytest.param(taken_over().isolate("n4", 20, 50), "unknown", None, False, id="on another candidate"),
+        pytest.param(taken_over().isolate("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the store"),
+        pytest.param(taken_over().isolate("n2", 35, 50), "unknown", None, False, id="after the takeover"),
         pytest.param(taken_over().kill("n1", 15, 28), "store-lost", "f1", False, id="the only store"),
         pytest.param(taken_over(3).pause("s2", 15, 28), "degraded", "f1", True, id="one of three stores"),
-        pytest.param(taken_over(3).pause("s2", 15, 40).cut("n2", 20, 50), "cut-off", "f2", False, id="all of them"),
+        pytest.param(
+            taken_over(3).pause("s2", 15, 40).isolate("n2", 20, 50), "isolated", "f2", False, id="all of them"
+        ),
         pytest.param(taken_over().slow_store("n2", 20, 50), "store-slow", "f1", False, id="no answers"),
         pytest.param(taken_over().slow_store("n2", 20, 50, delay_ms=2500), "store-slow", "f1", False, id="late ones"),
         pytest.param(taken_over().slow_store("n2", 20, 50, delay_ms=2000), "degraded", "f1", True, id="a little late"),
@@ -133,25 +141,25 @@ def taken_over(stores: int = 1) -> Script:
 def test_the_fault_that_cost_the_lease(
     tmp_path: Path, script: Script, cause: str, fault: str | None, inferred: bool
 ) -> None:
-    [change] = takeovers_of(timeline_of(script, tmp_path))
+    [change] = lease_failovers_of(timeline_of(script, tmp_path))
     assert (change.cause, change.fault, change.inferred) == (cause, fault, inferred)
 
 
 def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> None:
-    script = Script().acts("n2", 3, 20).add(20.1, "n2", "stopped", {"how": "exit", "code": 1})
-    [change] = takeovers_of(timeline_of(script.cut("n2", 20.5, 50).acts("n3", 30), tmp_path))
+    script = Script().works("n2", 3, 20).add(20.1, "n2", "stopped", {"how": "exit", "code": 1})
+    [change] = lease_failovers_of(timeline_of(script.isolate("n2", 20.5, 50).works("n3", 30), tmp_path))
     assert (change.cause, change.fault) == ("crashed", None)
 
 
-def test_a_slow_store_excuses_no_overlap_and_the_story_blames_it(tmp_path: Path) -> None:
-    story = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
-    assert "After the store was too slow to answer n2, n2 did not stop" in story
-    assert "20.000 s  The store answers n2 4 s late (until 50.000 s)." in story
+def test_a_slow_store_explains_no_overlap_and_the_explanation_blames_it(tmp_path: Path) -> None:
+    explanation = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
+    assert "After the store was too slow to answer n2, n2 did not stop" in explanation
+    assert "20.000 s  The store answers n2 4 s late (until 50.000 s)." in explanation
 
 
-def test_the_story_of_an_overlap(tmp_path: Path) -> None:
-    story = opening(scripts.overlap(), tmp_path)
-    assert [story.why, *(f"{line.time / 1e9:.3f} s  {line.text}" for line in story.lines)] == [
+def test_the_explanation_of_an_overlap(tmp_path: Path) -> None:
+    explanation = opening(scripts.overlap(), tmp_path)
+    assert [explanation.why, *(f"{line.time / 1e9:.3f} s  {line.text}" for line in explanation.lines)] == [
         "After n2 was cut off from the store, it did not stop when n3 began to act; both acted for 24.80 s.",
         "3.000 s  n2 begins to act with token 1.",
         "20.000 s  n2 is cut off from n1 (until 50.000 s), so it cannot reach the store.",
@@ -162,31 +170,31 @@ def test_the_story_of_an_overlap(tmp_path: Path) -> None:
 
 def begins_again() -> Script:
     """n2 stops in time during each of two cuts, and acts again after each without a `LEAD`."""
-    script = Script().add(2.9, "n2", "lead", {}).acts("n2", 3, 24).cut("n2", 20, 40).acts("n3", 30)
-    return script.acts("n2", 41, 48).cut("n2", 46, 70).acts("n2", 71, 81)
+    script = Script().add(2.9, "n2", "lead", {}).works("n2", 3, 24).isolate("n2", 20, 40).works("n3", 30)
+    return script.works("n2", 41, 48).isolate("n2", 46, 70).works("n2", 71, 81)
 
 
 def test_a_holder_that_began_again_is_told_apart_and_its_silences_do_not_count(tmp_path: Path) -> None:
     script = begins_again().add(20.5, "n2", "symptom", {"kind": "warning", "line": "connection reset"})
     for at_s in (21, 22, 23):
         script.add(at_s, "n2", "symptom", {"kind": "warning", "line": f"timeout in try {at_s}"})
-    story, verdict = opening(script, tmp_path), check(tmp_path)
+    explanation, verdict = opening(script, tmp_path), check(tmp_path)
     assert "n2 and n3 both acted for 7.00 s and again for 9.80 s" in verdict.headline
     assert verdict.violations[0].numbers["overlap_s"] == 16.8
-    assert story.why.endswith("although n3 had taken over; both acted for 7.00 s and again for 9.80 s.")
-    assert "it stopped in time, but began again without announcing a win" in story.why
+    assert explanation.why.endswith("although n3 had taken over; both acted for 7.00 s and again for 9.80 s.")
+    assert "it stopped in time, but began again without announcing a win" in explanation.why
     assert {
         (21, 'n2 keeps reporting "timeout in try 21".'),
         (24, "n2 stops acting."),
         (41, "n2 begins to act again, once the fault has ended."),
-    } <= {(line.time // 10**9, line.text) for line in story.lines}
+    } <= {(line.time // 10**9, line.text) for line in explanation.lines}
 
 
-def test_candidates_that_never_acted_together_are_not_said_to(tmp_path: Path) -> None:
-    script = Script().acts("n2", 3, 24, 1).cut("n2", 20, 45).acts("n3", 30, 40, 2).acts("n2", 46, token=1)
-    story = opening(script, tmp_path)
+def test_candidates_that_never_worked_together_are_not_said_to(tmp_path: Path) -> None:
+    script = Script().works("n2", 3, 24, 1).isolate("n2", 20, 45).works("n3", 30, 40, 2).works("n2", 46, token=1)
+    explanation = opening(script, tmp_path)
     assert "n2 acted again once n3 had taken over" in check(tmp_path).headline
-    assert story.why.endswith("began again with its old token 1, although n3 had taken over.")
+    assert explanation.why.endswith("began again with its old token 1, although n3 had taken over.")
 
 
 @pytest.mark.parametrize(("is_shrunk", "faults"), [(False, ["f1"]), (True, ["f1", "f2"])])
@@ -197,25 +205,27 @@ def test_a_shrunk_run_names_every_fault(tmp_path: Path, is_shrunk: bool, faults:
 
 
 def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
-    assert "nobody acted for 50.00 s" in opening(scripts.no_takeover(), tmp_path).why
+    assert "nobody acted for 50.00 s" in opening(scripts.failover_timeout(), tmp_path).why
     assert "No candidate took over for 50.00 s" in check(tmp_path).headline
 
 
 @pytest.mark.parametrize("rival_s", [3.1, 30])
-def test_the_story_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
-    script = Script().acts("n2", 3, 40, 1).acts("n2", 40.2, 60, 3).acts("n2", 80, 81, 4).acts("n3", rival_s, token=2)
+def test_the_explanation_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
+    script = (
+        Script().works("n2", 3, 40, 1).works("n2", 40.2, 60, 3).works("n2", 80, 81, 4).works("n3", rival_s, token=2)
+    )
     assert re.findall(r"(\d+)\.\d+ s  The overlap lasts until n2 stops", str(opening(script, tmp_path))) == ["59"]
 
 
 def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:
-    assert "n2 is cut off from n1" in story_of(scripts.overlap().write(tmp_path))
-    assert story_of(scripts.valid().write(tmp_path)) == ""
+    assert "n2 is cut off from n1" in explanation_of(scripts.overlap().write(tmp_path))
+    assert explanation_of(scripts.valid().write(tmp_path)) == ""
 
 
 def stale_for_good() -> Script:
     """n2's longest overlap is with n4, but it lost its lease to n3."""
-    script = Script().acts("n2", 3).cut("n2", 10, 25).acts("n3", 20, 30).kill("n3", 30.1, 32)
-    return script.cut("n2", 33, 45).acts("n4", 40)
+    script = Script().works("n2", 3).isolate("n2", 10, 25).works("n3", 20, 30).kill("n3", 30.1, 32)
+    return script.isolate("n2", 33, 45).works("n4", 40)
 
 
 @pytest.mark.parametrize(
@@ -225,57 +235,59 @@ def stale_for_good() -> Script:
         (scripts.limit(), "when it resumed, although n3 had taken over; both acted for 3.80 s", ["f1"]),
         (scripts.granted_twice(), "n3 was cut off from the store while it waited", ["f1", "f3"]),
         (
-            Script().acts("n2", 3, 20).pause("n1", 20, 40).add(41, "n2", "lead", {}).acts("n2", 42).acts("n3", 60),
+            Script().works("n2", 3, 20).pause("n1", 20, 40).add(41, "n2", "lead", {}).works("n2", 42).works("n3", 60),
             "After the pause of n1 (the store), n2 did not stop",
             ["f1"],
         ),
-        (scripts.no_takeover(), "After n2 was killed, nobody acted", ["f1"]),
-        (scripts.no_takeover().cut("n3", 5, 17), "After n2 was killed, nobody acted", ["f1"]),
-        (Script().acts("n2", 3, 20).cut("n2", 20, 90).pause("n1", 5, 12), "n2 was cut off", ["f1", "f2"]),
-        (Script().acts("n2", 3, 20).pause("n2", 20, 90), "After n2 was paused, nobody acted", ["f1"]),
+        (scripts.failover_timeout(), "After n2 was killed, nobody acted", ["f1"]),
+        (scripts.failover_timeout().isolate("n3", 5, 17), "After n2 was killed, nobody acted", ["f1"]),
+        (Script().works("n2", 3, 20).isolate("n2", 20, 90).pause("n1", 5, 12), "n2 was cut off", ["f1", "f2"]),
+        (Script().works("n2", 3, 20).pause("n2", 20, 90), "After n2 was paused, nobody acted", ["f1"]),
         (scripts.without_store(), "After n2 was cut off from the other candidates", ["f1"]),
-        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "began to act 100 ms apart", []),
+        (Script().works("n2", 3, token=1).works("n3", 3.1, token=2), "began to act 100 ms apart", []),
         (
-            Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
+            Script().works("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).works("n3", 36, token=1),
             "After the kill of n1 (the store), n3 acted with token 1, which is lower than n2's earlier 7",
             ["f1"],
         ),
         (
-            raises(Script().acts("n2", 3, 20).cut("n2", 20.5, 22).acts("n3", 70), 20.1),
+            raises(Script().works("n2", 3, 20).isolate("n2", 20.5, 22).works("n3", 70), 20.1),
             "n2 stopped acting but kept running, and nobody acted",
             [],
         ),
         (
-            raises(Script().acts("n2", 3).cut("n2", 20, 21, "refuse").acts("n3", 30), 20.1),
+            raises(Script().works("n2", 3).isolate("n2", 20, 21, "refuse").works("n3", 30), 20.1),
             'n2 reports "KeyError: 7"',
             ["f1"],
         ),
         (
-            raises(Script().acts("n2", 3).cut("n3", 5, 17).acts("n3", 30), 20),
+            raises(Script().works("n2", 3).isolate("n3", 5, 17).works("n3", 30), 20),
             'n2 reports "KeyError: 7"',
             [],
         ),
         (raises(scripts.overlap(), 25), "After n2 was cut off", ["f1"]),
         (
-            Script().acts("n2", 3, 20).kill("n2", 20.1, 25).acts("n2", 20.2, 25).acts("n2", 25.2).acts("n3", 30),
+            Script().works("n2", 3, 20).kill("n2", 20.1, 25).works("n2", 20.2, 25).works("n2", 25.2).works("n3", 30),
             "After n2 was killed, a process that it had started kept acting beside n3",
             ["f1"],
         ),
         (
-            Script(claimed=["lease-expiry"]).acts("n2", 3, 33).cut("n2", 20, 50).acts("n3", 34),
+            Script(claimed=["lease-expiry"]).works("n2", 3, 33).isolate("n2", 20, 50).works("n3", 34),
             "still acted 2.79 s after its lease had expired",
             ["f1"],
         ),
     ],
 )
-def test_each_story_names_its_cause(tmp_path: Path, script: Script, words: str, faults: list[str]) -> None:
-    story = opening(script, tmp_path)
-    assert words in str(story)
-    assert story.faults == faults
+def test_each_explanation_names_its_cause(tmp_path: Path, script: Script, words: str, faults: list[str]) -> None:
+    explanation = opening(script, tmp_path)
+    assert words in str(explanation)
+    assert explanation.faults == faults
 
 
-def test_a_takeover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path) -> None:
-    script = Script().acts("n2", 3, 20, 1).add(20.1, "n2", "stopped", {"how": "exit", "code": 1}).acts("n3", 30, 90, 2)
+def test_a_failover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path) -> None:
+    script = (
+        Script().works("n2", 3, 20, 1).add(20.1, "n2", "stopped", {"how": "exit", "code": 1}).works("n3", 30, 90, 2)
+    )
     changes = api.load(script.write(tmp_path)).elections
     assert [(one.old_leader, one.new_leader, one.epoch, one.start_s, one.duration_s, one.cause) for one in changes] == [
         (None, "n2", 1, 3, 0, "start"),
@@ -286,7 +298,7 @@ def test_a_takeover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path)
     assert table.rows[0].why == "n2 exited by itself (exit 1)."
 
 
-def test_the_page_has_takeovers_and_no_elections(tmp_path: Path) -> None:
+def test_the_page_has_failovers_and_no_elections(tmp_path: Path) -> None:
     page = render(build(scripts.valid().write(tmp_path), check(tmp_path)), "")
     markup = re.sub(r"<(script|style)\b.*?</\1>", "", page, flags=re.DOTALL)
     text = " ".join(re.sub(r"<[^>]*>", "", markup).split())
@@ -298,8 +310,8 @@ def test_the_page_has_takeovers_and_no_elections(tmp_path: Path) -> None:
 def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: Path) -> None:
     folder = scripts.overlap().write(tmp_path / "overlap")
     (folder / "n2").mkdir()
-    act = 'onethrone> {"f": "act", "line": "ACT", "since_ns": 1, "until_ns": 2}'
-    (folder / "n2/server.log").write_text("".join(f"renewal {n} failed\n{act}\n" for n in range(25)))
+    line = 'onethrone> {"f": "act", "line": "ACT", "since_ns": 1, "until_ns": 2}'
+    (folder / "n2/server.log").write_text("".join(f"renewal {n} failed\n{line}\n" for n in range(25)))
     report = run_markdown(folder, check(folder))
     assert "a lease of 10 s in zookeeper" in report
     assert len(re.findall(r"renewal \d+ failed", report)) == 1
@@ -308,7 +320,7 @@ def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: P
     assert "To make it harmless, fence" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
 
 
-def test_a_known_bug_names_its_violation_if_the_story_is_of_another(tmp_path: Path) -> None:
+def test_a_known_bug_names_its_violation_if_the_explanation_is_of_another(tmp_path: Path) -> None:
     script = scripts.granted_twice()
     script.ops[0]["value"] |= {"libraries": {"etcdctl": "3.4.23"}}
     script.ops[0]["value"]["lease"]["store"] = "etcd"
@@ -326,16 +338,16 @@ def live_view(script: Script, folder: Path, at_s: float) -> str:
 @pytest.mark.parametrize(
     ("script", "at_s", "shown"),
     [
-        (scripts.overlap(), 25, ["n2 acting token 1", "n3 waiting", "n1 store", "lease n2 acts", "no overlap seen"]),
+        (scripts.overlap(), 25, ["n2 working token 1", "n3 waiting", "n1 store", "lease n2 acts", "no overlap seen"]),
         (scripts.overlap(), 31, ["lease n2 and n3 act", "1 overlap seen"]),
         (scripts.overlap(), 70, ["n2 waiting", "lease n3 acts", "1 suspected"]),
-        (Script().acts("n2", 3, 9).add(38, "controller", "phase", {"phase": "everyone"}), 38, ["no overlap seen"]),
+        (Script().works("n2", 3, 9).add(38, "controller", "phase", {"phase": "everyone"}), 38, ["no overlap seen"]),
         (scripts.valid(), 28, ["lease nobody acts"]),
         (scripts.valid(), 80, ["lease n4 acts", "no overlap seen · 3 leaderships"]),
-        (Script().acts("n2", 3, 9).kill("n2", 10, 20).add(10.1, "n2", "act", {}), 15, ["n2 down", "nobody acts"]),
+        (Script().works("n2", 3, 9).kill("n2", 10, 20).add(10.1, "n2", "act", {}), 15, ["n2 down", "nobody acts"]),
     ],
 )
-def test_the_live_view_shows_who_acts(tmp_path: Path, script: Script, at_s: float, shown: list[str]) -> None:
+def test_the_live_view_shows_who_works(tmp_path: Path, script: Script, at_s: float, shown: list[str]) -> None:
     view = live_view(script, tmp_path, at_s)
     assert [text for text in shown if text not in view] == []
 
@@ -375,7 +387,7 @@ def test_the_lanes_have_the_figures_of_the_headline(open_report: Open, tmp_path:
 
 @pytest.mark.browser
 def test_an_overlap_of_several_leaderships_has_one_label(open_report: Open, tmp_path: Path) -> None:
-    script = Script().acts("n2", 3, 40).add(40.1, "n2", "lead", {}).acts("n2", 40.2, 60).acts("n3", 3.1)
+    script = Script().works("n2", 3, 40).add(40.1, "n2", "lead", {}).works("n2", 40.2, 60).works("n3", 3.1)
     script.pause("n1", 2, 2.5)  # an overlap before any fault would be unknown
     page = open_report(script.write(tmp_path), check(tmp_path))
     page.wait_for_function("() => performance.getEntriesByName('ready').length")

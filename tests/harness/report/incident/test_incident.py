@@ -35,7 +35,7 @@ from tests.harness.report.incident.incidents import imported
 from tests.harness.report.pages import drawn_labels, view
 from tests.journeys.command import onethrone
 from tests.support.browser import Open
-from tests.support.stories import a_minute
+from tests.support.report_histories import a_minute
 
 LED = "0 a leads 7; 0 b follows a 7; 0 c follows a 7;"
 B_WINS = "60 b campaigns 8; 60.5 c looks; 62 b leads 8; 62 c follows b 8;"
@@ -52,11 +52,11 @@ def outline(folder: Path) -> str:
     return " ".join([*leaders, *(f"{gap.since / 1e9:g}-{gap.until / 1e9:g}" for gap in summary.gaps)])
 
 
-def test_the_story_says_that_the_old_leader_no_longer_leads(tmp_path: Path) -> None:
+def test_the_explanation_says_that_the_old_leader_no_longer_leads(tmp_path: Path) -> None:
     folder = imported(tmp_path, f"{LED} 59 c looks; 60 a looks; 62 b leads 8")
     shown = incident_view(folder, check(folder))
     assert shown is not None
-    assert "a no longer leads." in [line.text for line in shown.story.lines]
+    assert "a no longer leads." in [line.text for line in shown.explanation.lines]
 
 
 @pytest.mark.parametrize(
@@ -331,12 +331,12 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
 
 
 @pytest.mark.parametrize(
-    ("events", "cause", "kind", "length_s", "difference"),
+    ("events", "cause", "fault_type", "length_s", "difference"),
     [
         ("59 a stops", "stopped", "stop", 3, ""),
         ("59 a stops", "stopped", "stop", 0.3, "outage lasted 3.00 s, and the run's 300 ms"),
         ("59 a stops", "stopped", "stop", 30, "outage lasted 3.00 s, and the run's 30.00 s"),
-        ("59 a looks", "cut-off", "partition", 3, "cause was resigned, and the run's was cut-off (partition)"),
+        ("59 a looks", "isolated", "partition", 3, "cause was resigned, and the run's was isolated (partition)"),
         ("", "killed", "kill", 3, "cause is not in the logs"),
         ("59 a disk-full; 59 a looks", "crashed", "disk-full", 3, ""),
         ("59 a disk-full; 59 a looks", "killed", "kill", 3, "cause was disk-full"),
@@ -346,11 +346,11 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
     ],
 )
 def test_a_match_needs_the_cause_and_the_order_of_magnitude(
-    tmp_path: Path, events: str, cause: Cause, kind: str, length_s: float, difference: str
+    tmp_path: Path, events: str, cause: Cause, fault_type: str, length_s: float, difference: str
 ) -> None:
     change = LeaderChange(0, round(length_s * 1e9), "1", "2", cause=cause, fault="f1")
     summary = of_history(imported(tmp_path, f"{LED} {events}; {B_WINS}"))
-    comparison = compare(summary, [change], RAFT, [InjectedFault("f1", kind, 0)])
+    comparison = compare(summary, [change], RAFT, [InjectedFault("f1", fault_type, 0)])
     assert comparison.matches == (not difference)
     assert difference in comparison.sentence
 

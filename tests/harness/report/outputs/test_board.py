@@ -12,10 +12,10 @@ from playwright.sync_api import Page, expect
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.schedule import load
-from tests.harness.report.pages import VALID, lane_point, view
+from tests.harness.report.pages import PASSED, lane_point, view
 from tests.support.browser import Open
 from tests.support.paths import SCHEDULES
-from tests.support.stories import a_minute
+from tests.support.report_histories import a_minute
 
 pytestmark = pytest.mark.browser
 
@@ -41,7 +41,7 @@ def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Verdict]:
 def test_find_offers_matches_by_name_fault_epoch_and_words_and_enter_goes_there(
     open_report: Open, query: str, offered: str, pinned: str
 ) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     page.keyboard.press("/")
     page.keyboard.type(query)
     expect(page.locator("#found button").first).to_contain_text(offered)
@@ -52,7 +52,7 @@ def test_find_offers_matches_by_name_fault_epoch_and_words_and_enter_goes_there(
 
 
 def test_find_goes_to_a_time_and_to_an_op_and_says_when_there_is_nothing(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     page.locator("#find").fill("24.5s")
     page.keyboard.press("Enter")
     assert view(page)[0] < 24.5e6 < view(page)[1] < 60e6
@@ -67,7 +67,7 @@ def test_find_goes_to_a_time_and_to_an_op_and_says_when_there_is_nothing(open_re
 def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_the_one_that_was_clicked(
     open_report: Open,
 ) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     row = page.locator("#instant-table tbody tr")
     page.mouse.move(*lane_point(page, 4, 10.0))
     expect(page.locator("#instant-status")).to_contain_text("A majority is up and connected: n2, n3, n4")
@@ -130,7 +130,7 @@ def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_time
 ) -> None:
     page = open_report(*failed)
     diagram = page.locator("#st")
-    expect(diagram.locator(".broken").first).to_be_attached()
+    expect(diagram.locator(".violated").first).to_be_attached()
     assert diagram.locator(".heads .host").all_text_contents() == ["n1", "n2", "n3", "n4", "n5"]
     plain = diagram.locator(".message").count()
     assert plain > 20
@@ -171,7 +171,7 @@ def test_no_words_in_the_space_time_diagram_cover_others(
     open_report: Open, failed: tuple[Path, Verdict], width: int
 ) -> None:
     page = open_report(*failed, viewport={"width": width, "height": 900})
-    expect(page.locator("#st .broken").first).to_be_attached()
+    expect(page.locator("#st .violated").first).to_be_attached()
     seen: set[str] = set()
     in_all = 0
     while (says := page.locator("#st-status").inner_text()) not in seen and len(seen) < 8:

@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from onethrone.checker.verdict import check
 from onethrone.harness.report import write_report
-from tests.checker.story import Story, cut, good
+from tests.checker.history_builder import HistoryBuilder, good, partition
 from tests.harness.report.pages import drawn_labels, view
 from tests.support.browser import Open
 from tests.support.group_histories import led, together
@@ -22,32 +22,32 @@ pytestmark = pytest.mark.browser
 SCREEN = {"width": 1400, "height": 1000}
 
 
-def two_leaders(servers: int = 5) -> Story:
+def two_leaders(servers: int = 5) -> HistoryBuilder:
     """A minute in which n1 and then, behind a partition, n2 lead epoch 1."""
-    story = Story(servers)
-    story.elect("n1", epoch=1, at=0.5)
-    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=5, end=5.2, hosts=["n3"])
-    story.fault("f2", "partition", cut("n1", " ".join(story.hosts[1:])), begin=30, end=32)
-    story.elect("n2", epoch=1, at=31, voters=" ".join(story.hosts[1:]))
-    story.end(at=60)
-    return story
+    builder = HistoryBuilder(servers)
+    builder.elect("n1", epoch=1, at=0.5)
+    builder.fault("f1", "pause", [{"paused": ["n3"]}], begin=5, end=5.2, hosts=["n3"])
+    builder.fault("f2", "partition", partition("n1", " ".join(builder.hosts[1:])), begin=30, end=32)
+    builder.elect("n2", epoch=1, at=31, voters=" ".join(builder.hosts[1:]))
+    builder.end(at=60)
+    return builder
 
 
-def open_story(open_report: Open, story: Story, folder: Path) -> Page:
-    return open_report(folder, check(story.write(folder / "history.jsonl")), viewport=SCREEN)
+def open_history(open_report: Open, builder: HistoryBuilder, folder: Path) -> Page:
+    return open_report(folder, check(builder.write(folder / "history.jsonl")), viewport=SCREEN)
 
 
-def test_it_has_the_damage_the_story_the_next_command_and_all_lanes_at_that_moment(
+def test_it_has_the_impact_the_explanation_the_next_command_and_all_lanes_at_that_moment(
     open_report: Open, tmp_path: Path
 ) -> None:
-    page = open_story(open_report, two_leaders(), tmp_path)
+    page = open_history(open_report, two_leaders(), tmp_path)
     expect(page.locator("h1")).to_contain_text("Invalid: Two leaders in epoch 1.")
-    for part in ("h1", "#story", "#next", "#lanes"):
+    for part in ("h1", "#explanation", "#next", "#lanes"):
         expect(page.locator(part)).to_be_in_viewport(ratio=1)
     opened = view(page)
     assert 20e6 < opened[0] < 30e6
     assert 31e6 < opened[1] < 40e6
-    lines = page.locator("#story li").count()
+    lines = page.locator("#explanation li").count()
     assert 2 <= lines <= 6
     labels = drawn_labels(page)
     assert {str(number) for number in range(1, lines + 1)} <= labels
@@ -56,47 +56,47 @@ def test_it_has_the_damage_the_story_the_next_command_and_all_lanes_at_that_mome
 
     page.keyboard.press("0")
     assert view(page) == (0, 60e6)
-    page.locator("#story a.time").last.click()
+    page.locator("#explanation a.time").last.click()
     assert view(page) == opened
     assert page.evaluate("() => window.scrollY") == 0
 
 
-def test_an_unknown_run_says_why_and_what_to_do_and_a_valid_one_lists_only_judged_promises(
+def test_an_inconclusive_run_says_why_and_what_to_do_and_a_passing_one_lists_only_checked_guarantees(
     open_report: Open, tmp_path: Path
 ) -> None:
-    story = good()
-    page = open_story(open_report, story, tmp_path)
+    builder = good()
+    page = open_history(open_report, builder, tmp_path)
     expect(page.locator("h1")).to_contain_text("Valid: ")
-    expect(page.locator(".advice, #broke")).to_have_count(0)
-    judged = [result.name for result in check(tmp_path).results if result.judged]
-    expect(page.locator(".tally a")).to_have_text(judged)
+    expect(page.locator(".advice, #violated")).to_have_count(0)
+    checked = [result.name for result in check(tmp_path).results if result.checked]
+    expect(page.locator(".tally a")).to_have_text(checked)
 
-    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
-    page = open_story(open_report, story, tmp_path)
+    builder.entries = [entry for entry in builder.entries if entry[2].f != "end"]
+    page = open_history(open_report, builder, tmp_path)
     expect(page.locator("h1")).to_contain_text("Unknown: The history ends before the run did.")
     expect(page.locator(".advice")).to_contain_text("run it again")
 
 
 def test_every_section_has_a_link_and_an_empty_one_has_neither(open_report: Open, tmp_path: Path) -> None:
-    page = open_story(open_report, led(("n1", 1, 1.0)), tmp_path)
+    page = open_history(open_report, led(("n1", 1, 1.0)), tmp_path)
     links = page.locator("nav a:not(.brand)").evaluate_all("links => links.map((link) => link.hash.slice(1))")
     assert links == page.locator("main > section").evaluate_all("sections => sections.map(({ id }) => id)")
-    assert not {"broke", "faults", "clients", "spacetime", "groups", "logs"} & set(links)
+    assert not {"violated", "faults", "clients", "spacetime", "groups", "logs"} & set(links)
 
 
 def test_the_time_before_the_first_start_and_after_the_last_stop_is_not_without_a_leader(
     open_report: Open, tmp_path: Path
 ) -> None:
-    story = Story()
-    story.elect("n1", epoch=1, at=2)
-    story.phase("end", at=10)
-    for host in story.hosts:
-        story.stopped(host, at=10.1)
-    story.end(at=20)
-    story.entries = [(at + 35, n, op) if op.f != "run" else (at, n, op) for at, n, op in story.entries]
-    for at, _, op in story.entries:
+    builder = HistoryBuilder()
+    builder.elect("n1", epoch=1, at=2)
+    builder.phase("end", at=10)
+    for host in builder.hosts:
+        builder.stopped(host, at=10.1)
+    builder.end(at=20)
+    builder.entries = [(at + 35, n, op) if op.f != "run" else (at, n, op) for at, n, op in builder.entries]
+    for at, _, op in builder.entries:
         op.time = round(at * 1e9)
-    page = open_story(open_report, story, tmp_path)
+    page = open_history(open_report, builder, tmp_path)
     assert 34e6 < view(page)[0] < view(page)[1] < 46e6
     expect(page.locator(".figures dd").first).to_have_text("0 ms")
     labels = drawn_labels(page, "0")
@@ -105,9 +105,9 @@ def test_the_time_before_the_first_start_and_after_the_last_stop_is_not_without_
 
 
 def test_a_raft_system_is_described_in_its_own_words(open_report: Open, tmp_path: Path) -> None:
-    story = two_leaders(3)
-    story.entries[0][2].value["vocabulary"] = {"epoch": "term", "leader": "primary", "looking": "a candidate"}
-    page = open_story(open_report, story, tmp_path)
+    builder = two_leaders(3)
+    builder.entries[0][2].value["vocabulary"] = {"epoch": "term", "leader": "primary", "looking": "a candidate"}
+    page = open_history(open_report, builder, tmp_path)
     page.evaluate("() => document.querySelectorAll('details').forEach((e) => { e.open = true; })")
     page.evaluate("() => document.querySelectorAll('#history, .quote, #about, .command').forEach((e) => e.remove())")
     text = " ".join([page.locator("body").inner_text(), *drawn_labels(page, "0")])
@@ -117,7 +117,9 @@ def test_a_raft_system_is_described_in_its_own_words(open_report: Open, tmp_path
 
 def test_you_choose_a_group_in_the_page_and_a_violation_brings_its_own(open_report: Open, tmp_path: Path) -> None:
     twice = led(("n1", 1, 1.0), ("n2", 1, 8.0))
-    page = open_story(open_report, together(calm=led(("n3", 7, 1.0)), late=led(("n2", 4, 6.0)), twice=twice), tmp_path)
+    page = open_history(
+        open_report, together(calm=led(("n3", 7, 1.0)), late=led(("n2", 4, 6.0)), twice=twice), tmp_path
+    )
     chosen, states = page.locator("#group option:checked"), page.locator("#instant-table")
     expect(chosen).to_contain_text("group twice")
     page.locator("#group").select_option(label="group calm")
@@ -128,7 +130,7 @@ def test_you_choose_a_group_in_the_page_and_a_violation_brings_its_own(open_repo
     page.locator(f"[data-violation='{number}']").dispatch_event("click")
     expect(chosen).to_contain_text("group late")
     expect(page.locator("#pinned")).to_contain_text(f"Violation {number}: convergence")
-    page.locator("#story a.time").last.click()
+    page.locator("#explanation a.time").last.click()
     expect(chosen).to_contain_text("group twice")
 
 

@@ -10,11 +10,11 @@ from playwright.sync_api import expect
 
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
-from tests.checker.story import Story, cut
+from tests.checker.history_builder import HistoryBuilder, partition
 from tests.harness.report.pages import drawn_labels, lane_point, view
 from tests.support.browser import Open
 from tests.support.group_histories import led, together
-from tests.support.stories import S, a_minute
+from tests.support.report_histories import S, a_minute
 from tests.support.verdicts import verdict_with
 
 pytestmark = pytest.mark.browser
@@ -64,31 +64,31 @@ def test_hovering_the_bar_of_a_violation_of_liveness_shows_it(open_report: Open)
 
 
 @pytest.mark.parametrize(
-    ("kind", "effects", "until_s", "why"),
+    ("fault_type", "effects", "until_s", "why"),
     [
         ("pause", [{"paused": ["n3"]}], 4, "outside the majority, paused"),
-        ("partition", cut("n3", "n1 n2"), 3.6, "outside the majority"),
-        ("partition", cut("n3", "n1", "n2"), 7, "without a quorum"),
+        ("partition", partition("n3", "n1 n2"), 3.6, "outside the majority"),
+        ("partition", partition("n3", "n1", "n2"), 7, "without a quorum"),
         ("pause", [{"paused": ["n1"]}], 4, ""),
     ],
 )
 def test_a_leader_that_cannot_lead_is_drawn_as_such(
-    open_report: Open, tmp_path: Path, kind: str, effects: object, until_s: float, why: str
+    open_report: Open, tmp_path: Path, fault_type: str, effects: object, until_s: float, why: str
 ) -> None:
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.fault("f1", kind, effects, begin=2, end=until_s)
-    story.end(at=until_s + 1)
-    page = open_report(tmp_path, story.check(tmp_path))
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", fault_type, effects, begin=2, end=until_s)
+    builder.end(at=until_s + 1)
+    page = open_report(tmp_path, builder.check(tmp_path))
     labels = {label for label in drawn_labels(page, "0") if label.startswith("n3 · epoch 1, ")}
     assert labels == ({f"n3 · epoch 1, {why}"} if why else set())
 
 
 def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_report: Open, tmp_path: Path) -> None:
     hostile = "</noscript><img src=x>"
-    stories = {f"s{number}": led(("n1", 1, 1.0)) for number in range(10)}
-    story = together(**stories, **{hostile: led(("n2", 7, 2.0))}, late=led(("n3", 1, 6.0)))
-    page = open_report(tmp_path, story.check(tmp_path))
+    builders = {f"s{number}": led(("n1", 1, 1.0)) for number in range(10)}
+    builder = together(**builders, **{hostile: led(("n2", 7, 2.0))}, late=led(("n3", 1, 6.0)))
+    page = open_report(tmp_path, builder.check(tmp_path))
     expect(page.locator("#group option:checked")).to_contain_text("group late")
     rows = page.locator("#groups .group:visible")
     expect(rows).to_have_count(10)

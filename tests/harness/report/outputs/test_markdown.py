@@ -59,7 +59,7 @@ def test_a_bug_report_quotes_the_servers_lines(
         assert json.loads((folder / file).read_text().splitlines()[int(number) - 1])["term"] == 0
 
 
-def test_only_damage_that_was_ruled_out_is_denied(capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_impact_that_was_ruled_out_is_denied(capsys: pytest.CaptureFixture[str]) -> None:
     assert "No acknowledged write was lost. No term had two leaders." in markdown(
         RECORDED / "nats-votes.jsonl.gz", capsys
     )
@@ -67,12 +67,12 @@ def test_only_damage_that_was_ruled_out_is_denied(capsys: pytest.CaptureFixture[
 
 
 def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
-    output = markdown(HISTORIES / "unknown-no-fault-verified.jsonl", capsys)
+    output = markdown(HISTORIES / "inconclusive-no-fault-verified.jsonl", capsys)
     assert re.match(r"## (\w+: )?Unknown: ", output)
     assert "\n- " in output
 
 
-def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
+def test_a_campaign_lists_each_distinct_failure_and_what_was_not_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lost = make_failure("lost-write", "value 7 was lost by n1")

@@ -11,10 +11,10 @@ from playwright.sync_api import Page, expect
 
 from onethrone.checker.results import Reason, Result, Violation
 from onethrone.checker.verdict import Verdict
-from tests.checker.story import Story
-from tests.harness.report.pages import VALID, invalid, lane_point, view
+from tests.checker.history_builder import HistoryBuilder
+from tests.harness.report.pages import PASSED, failed_verdict, lane_point, view
 from tests.support.browser import RERUN, Open, globals_of
-from tests.support.stories import S, a_minute, an_hour
+from tests.support.report_histories import S, a_minute, an_hour
 from tests.support.verdicts import verdict_with
 
 pytestmark = pytest.mark.browser
@@ -45,9 +45,9 @@ def pixels(page: Page, colour: str) -> int:
 
 
 def test_the_verdict_comes_first_and_the_command_that_runs_it_again_is_there_to_copy(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     expect(page.locator("h1")).to_contain_text("Valid: each of 5 epochs had one leader.")
-    expect(page).to_have_title(re.compile("valid"))
+    expect(page).to_have_title(re.compile("passed"))
     expect(page.locator("#next")).to_have_text(RERUN)
     page.locator("[data-copy=next]").evaluate(  # it says so for a moment only
         "e => new MutationObserver(() => { e.dataset.said ??= e.textContent; }).observe(e, {childList: true})"
@@ -57,34 +57,34 @@ def test_the_verdict_comes_first_and_the_command_that_runs_it_again_is_there_to_
 
 
 def test_the_script_leaves_no_name_in_the_page(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     assert globals_of(page) == []
 
 
 def test_colors_say_what_a_server_is_and_only_what_is_wrong_is_red(open_report: Open, tmp_path: Path) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     for name in ("--leader", "--follower", "--leaderless", "--fault"):
         assert pixels(page, name) > 100, name
     expect(page.locator("#legend li:visible")).to_have_text(
         ["leader", "follower", "no leader", "down", "paused or cut off", "fault", "fault in the story", "link cut"]
     )
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    story.end(at=5)
-    page = open_report(story.write(tmp_path / "calm.jsonl"), VALID)
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.end(at=5)
+    page = open_report(builder.write(tmp_path / "calm.jsonl"), PASSED)
     assert pixels(page, "--bad") == pixels(page, "--fault") == 0
     expect(page.locator("#legend li:visible")).to_have_text(["leader", "follower", "no leader"])
 
 
 def test_however_many_transitions_share_a_pixel_an_established_leader_is_seen_on_it(open_report: Open) -> None:
-    story = an_hour(20_000)
-    page = open_report(story, VALID)
-    hosts = sorted(story.servers)
-    leading = [op for op in story.ops if op["f"] == "state" and op["value"]["established"]]
+    builder = an_hour(20_000)
+    page = open_report(builder, PASSED)
+    hosts = sorted(builder.servers)
+    leading = [op for op in builder.ops if op["f"] == "state" and op["value"]["established"]]
     # A leader's bar is lower before broadcast, and the mark of the instant stands on the first one.
     high = [op for op in leading if op["value"]["phase"] == "broadcast" and op["time"] - leading[0]["time"] > 20 * S]
     # So do the lines of the story, on theirs.
-    marked = page.locator("#story a.time").evaluate_all("links => links.map((link) => link.dataset.from * 1000)")
+    marked = page.locator("#explanation a.time").evaluate_all("links => links.map((link) => link.dataset.from * 1000)")
     clear = [op for op in high if all(abs(op["time"] - time) > 30 * S for time in marked)]
     at = [(hosts.index(op["process"]), op["time"] // 1000) for op in clear]
     missing, leaders = page.evaluate(
@@ -110,7 +110,7 @@ def test_however_many_transitions_share_a_pixel_an_established_leader_is_seen_on
 
 
 def test_hovering_a_server_shows_the_op_with_its_values_and_a_click_keeps_it(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     page.mouse.move(*lane_point(page, 4, 3.0))
     tip = page.locator("#tip")
     expect(tip).to_contain_text("n5: LEADING in broadcast, established")
@@ -129,7 +129,7 @@ def test_hovering_a_server_shows_the_op_with_its_values_and_a_click_keeps_it(ope
 
 
 def test_hovering_a_fault_shows_from_whom_packets_are_dropped(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     x, y = lane_point(page, 0, 10.0)
     page.mouse.move(x, y + 20)
     expect(page.locator("#tip")).to_contain_text("n1 receives nothing from n2, n3, n4")
@@ -140,7 +140,7 @@ def test_hovering_a_fault_shows_from_whom_packets_are_dropped(open_report: Open)
 
 
 def test_the_wheel_zooms_about_the_pointer_and_a_drag_pans(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     whole = view(page)
     x, y = lane_point(page, 2, 30.0)
     page.mouse.move(x - 5, y)
@@ -158,7 +158,7 @@ def test_the_wheel_zooms_about_the_pointer_and_a_drag_pans(open_report: Open) ->
 
 
 def test_a_page_that_is_scrolled_past_the_timeline_scrolls_on(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     whole = view(page)
     page.mouse.move(640, 450)
     page.evaluate("() => window.scrollTo({top: document.body.scrollHeight, behavior: 'instant'})")
@@ -170,7 +170,7 @@ def test_a_page_that_is_scrolled_past_the_timeline_scrolls_on(open_report: Open)
 
 
 def test_the_keyboard_zooms_pans_and_walks_from_op_to_op(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     page.locator("#lanes").focus()
     whole = view(page)
     page.keyboard.press("+")
@@ -195,8 +195,8 @@ def test_the_keyboard_zooms_pans_and_walks_from_op_to_op(open_report: Open) -> N
 def test_the_keys_work_wherever_the_reader_is_and_bring_the_timeline_into_sight(
     open_report: Open, focused: str
 ) -> None:
-    story = a_minute(two_leaders=True)
-    page = open_report(story, invalid(story))
+    builder = a_minute(two_leaders=True)
+    page = open_report(builder, failed_verdict(builder))
     if focused != "nothing":
         page.locator(focused).focus()
     page.keyboard.press("v")
@@ -210,8 +210,8 @@ def test_the_keys_work_wherever_the_reader_is_and_bring_the_timeline_into_sight(
 
 
 def test_keys_that_are_typed_into_a_field_or_held_with_control_are_no_commands(open_report: Open) -> None:
-    story = a_minute(two_leaders=True)
-    page = open_report(story, invalid(story))
+    builder = a_minute(two_leaders=True)
+    page = open_report(builder, failed_verdict(builder))
     whole = view(page)
     page.locator("#find").focus()
     page.keyboard.type("v0n")
@@ -225,7 +225,7 @@ def test_keys_that_are_typed_into_a_field_or_held_with_control_are_no_commands(o
 
 
 def test_arrow_and_paging_keys_scroll_the_page_unless_the_timeline_has_the_focus(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     whole = view(page)
     page.keyboard.press("End")
     page.wait_for_function("() => window.scrollY > 900")
@@ -235,9 +235,9 @@ def test_arrow_and_paging_keys_scroll_the_page_unless_the_timeline_has_the_focus
 
 
 def test_a_violation_says_what_when_who_and_why_and_is_jumped_to(open_report: Open) -> None:
-    story = a_minute(two_leaders=True)
-    verdict = invalid(story)
-    page = open_report(story, verdict)
+    builder = a_minute(two_leaders=True)
+    verdict = failed_verdict(builder)
+    page = open_report(builder, verdict)
     box = page.locator(".violation")
     for words in ("unique-leader", "two established leaders", "9.379 s", "n4 n5", "Why:"):
         expect(box).to_contain_text(words)
@@ -257,8 +257,8 @@ HOSTILE = "<script>document.title='owned'</script><img src=x onerror=alert(1)></
 
 
 def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> None:
-    story = a_minute(hostile=HOSTILE)
-    for op in story.ops:
+    builder = a_minute(hostile=HOSTILE)
+    for op in builder.ops:
         if op["process"] == "n2":
             op["process"] = HOSTILE
         if op["process"] == "nemesis":
@@ -269,13 +269,13 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
             op["value"]["phase"] += HOSTILE
         if op["f"] == "run":
             op["value"]["name"] = op["value"]["system"] = HOSTILE
-    reason = next(op for op in story.ops if op["f"] == "state" and op["value"]["reason"] == HOSTILE)
+    reason = next(op for op in builder.ops if op["f"] == "state" and op["value"]["reason"] == HOSTILE)
     faults = [{"fault": HOSTILE, "f": HOSTILE, "hosts": [HOSTILE], "surely": True}]
     violation = Violation(HOSTILE, HOSTILE, [reason["index"]], [HOSTILE], faults, reason["time"])
-    result = Result(HOSTILE, False, [violation], unknown=[Reason(HOSTILE, HOSTILE)], stats={HOSTILE: HOSTILE})
-    page = open_report(story, Verdict("unknown", HOSTILE, result.unknown, [result], [HOSTILE], {}, {}))
+    result = Result(HOSTILE, False, [violation], inconclusive=[Reason(HOSTILE, HOSTILE)], stats={HOSTILE: HOSTILE})
+    page = open_report(builder, Verdict("unknown", HOSTILE, result.inconclusive, [result], [HOSTILE], {}, {}))
     shown = HOSTILE.replace("\u202e", "\\u202e").replace("\x1b", "\\u001b")
-    expect(page.locator(".doubt")).to_contain_text(shown)
+    expect(page.locator(".reason")).to_contain_text(shown)
     expect(page.locator(".system b")).to_have_text(shown)
     expect(page.locator("#elections")).to_contain_text(shown)
     expect(page.locator("#violation-1 .message span").last).to_have_text(shown)
@@ -294,7 +294,7 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
 
 
 def test_the_dark_is_dark_and_paper_is_light_even_then(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID, color_scheme="dark")
+    page = open_report(a_minute(), PASSED, color_scheme="dark")
 
     def brightness() -> list[int]:
         return list(
@@ -340,8 +340,8 @@ def test_the_dark_is_dark_and_paper_is_light_even_then(open_report: Open) -> Non
 
 @pytest.mark.parametrize("width", [1280, 800, 420])
 def test_nothing_is_wider_than_the_window(open_report: Open, width: int) -> None:
-    story = a_minute(two_leaders=True)
-    page = open_report(story, invalid(story), viewport={"width": width, "height": 900})
+    builder = a_minute(two_leaders=True)
+    page = open_report(builder, failed_verdict(builder), viewport={"width": width, "height": 900})
     assert page.evaluate("() => document.documentElement.scrollWidth") <= width
     for line in page.locator("h1, .violation, .command, #stage").all():
         box = line.bounding_box()
@@ -351,7 +351,7 @@ def test_nothing_is_wider_than_the_window(open_report: Open, width: int) -> None
 
 
 def test_a_link_to_a_row_leads_there_though_the_row_is_laid_down_after_the_timeline(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     link = f"{page.url}#fault-f3"
     page.goto("about:blank")  # a reload would restore whatever position a smooth scroll had reached by then
     page.goto(link)  # what the address names is not there when the page is parsed
@@ -359,7 +359,7 @@ def test_a_link_to_a_row_leads_there_though_the_row_is_laid_down_after_the_timel
 
 
 def test_a_browser_that_cannot_read_the_data_says_so_and_shows_the_rest(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     expect(page.locator("#unread")).to_be_hidden()
     page.add_init_script("delete window.DecompressionStream")
     page.reload()
@@ -368,10 +368,10 @@ def test_a_browser_that_cannot_read_the_data_says_so_and_shows_the_rest(open_rep
 
 
 def test_folded_violations_are_open_on_paper_and_folded_again_after_it(open_report: Open) -> None:
-    story = a_minute(two_leaders=True)
-    (first,) = invalid(story).violations
+    builder = a_minute(two_leaders=True)
+    (first,) = failed_verdict(builder).violations
     verdict = verdict_with(*(replace(first, message=f"violation {n}") for n in range(1, 8)))
-    page = open_report(story, verdict)
+    page = open_report(builder, verdict)
     folded, last = page.locator("details.more").first, page.get_by_text("violation 7", exact=True)
     expect(folded.locator("> summary")).to_contain_text("6 more violations")
     expect(last).not_to_be_visible()
@@ -390,8 +390,8 @@ def test_folded_violations_are_open_on_paper_and_folded_again_after_it(open_repo
 
 
 def test_a_page_that_has_loaded_is_whole_so_that_it_can_be_printed_at_once(open_report: Open) -> None:
-    story = a_minute(two_leaders=True)
-    page = open_report(story, invalid(story))
+    builder = a_minute(two_leaders=True)
+    page = open_report(builder, failed_verdict(builder))
     page.add_init_script(
         "const read = Response.prototype.json; Response.prototype.json = async function () {"
         " await new Promise((done) => { setTimeout(done, 200); }); return read.call(this); }"
@@ -402,8 +402,8 @@ def test_a_page_that_has_loaded_is_whole_so_that_it_can_be_printed_at_once(open_
 
 
 def test_without_javascript_everything_but_the_timeline_is_there(open_report: Open) -> None:
-    story = a_minute(two_leaders=True)
-    page = open_report(story, invalid(story), java_script_enabled=False)
+    builder = a_minute(two_leaders=True)
+    page = open_report(builder, failed_verdict(builder), java_script_enabled=False)
     expect(page.locator("h1")).to_contain_text("Invalid")
     expect(page.locator("#leaderships tbody tr")).to_have_count(5)
     expect(page.locator("#faults tbody tr")).to_have_count(8)

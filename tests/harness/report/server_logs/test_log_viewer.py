@@ -11,19 +11,19 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from onethrone.harness.report.server_logs import log_excerpt
-from tests.harness.report.pages import VALID, invalid, lane_point
+from tests.harness.report.pages import PASSED, failed_verdict, lane_point
 from tests.support.browser import Open
+from tests.support.report_histories import ReportHistoryBuilder, a_minute
 from tests.support.server_logs import log_line, write_logs
-from tests.support.stories import Story, a_minute
 
 pytestmark = pytest.mark.browser
 
 
-def run_of(story: Story, tmp_path: Path, routine_lines: int = 2000) -> Path:
+def run_of(builder: ReportHistoryBuilder, tmp_path: Path, routine_lines: int = 2000) -> Path:
     folder = tmp_path / "a run #1"
     folder.mkdir()
-    story.write(folder / "history.jsonl")
-    write_logs(story, folder, routine_lines)
+    builder.write(folder / "history.jsonl")
+    write_logs(builder, folder, routine_lines)
     return folder
 
 
@@ -42,9 +42,9 @@ def seconds_around_the_cursor(page: Page) -> tuple[float, float]:
 
 
 def test_the_logs_open_at_the_violation_and_follow_the_cursor_both_ways(open_report: Open, tmp_path: Path) -> None:
-    story = a_minute(two_leaders=True)
-    folder = run_of(story, tmp_path)
-    verdict = invalid(story)
+    builder = a_minute(two_leaders=True)
+    folder = run_of(builder, tmp_path)
+    verdict = failed_verdict(builder)
     page = open_report(folder, verdict)
     before, after = seconds_around_the_cursor(page)
     assert before - 0.001 <= verdict.worst_first[0].time / 1e9 <= after + 0.001
@@ -71,9 +71,9 @@ def test_the_logs_open_at_the_violation_and_follow_the_cursor_both_ways(open_rep
 
 
 def test_lines_are_filtered_and_an_op_leads_to_its_line_and_back(open_report: Open, tmp_path: Path) -> None:
-    story = a_minute(two_leaders=True)
-    folder = run_of(story, tmp_path)
-    verdict = invalid(story)
+    builder = a_minute(two_leaders=True)
+    folder = run_of(builder, tmp_path)
+    verdict = failed_verdict(builder)
     page = open_report(folder, verdict)
 
     def shown(name: str) -> set[str]:
@@ -93,7 +93,7 @@ def test_lines_are_filtered_and_an_op_leads_to_its_line_and_back(open_report: Op
 
     proof = verdict.worst_first[0].ops[0]
     page.locator(f'a[href="#log-op-{proof}"]:visible').first.click()  # the filters hide its line, so they are cleared
-    expect(page.locator('.log-row[aria-selected="true"]')).to_contain_text(story.ops[proof]["value"]["reason"])
+    expect(page.locator('.log-row[aria-selected="true"]')).to_contain_text(builder.ops[proof]["value"]["reason"])
     number = int(re.findall(r"Line (\d+) of n5/server.log", page.inner_text("#log-detail"))[0])
     file = Path(unquote(urlparse(page.locator("#log-detail a").first.evaluate("a => a.href")).path))
     assert file.read_text().splitlines()[number - 1] == page.inner_text("#log-detail code")
@@ -103,7 +103,7 @@ def test_lines_are_filtered_and_an_op_leads_to_its_line_and_back(open_report: Op
 
 def test_a_cut_log_says_what_is_missing(open_report: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_excerpt, "LINES_MAX", 20)
-    page = open_report(run_of(a_minute(), tmp_path), VALID)
+    page = open_report(run_of(a_minute(), tmp_path), PASSED)
     expect(page.locator("#log-help")).to_contain_text("The logs are too large for this page")
     expect(page.locator(".log-row.gap").first).to_contain_text(re.compile(r"\d+ lines only in n\d/server.log"))
     page.evaluate("location.hash = '#log-n2/server.log:400'")
@@ -111,7 +111,7 @@ def test_a_cut_log_says_what_is_missing(open_report: Open, tmp_path: Path, monke
 
 
 def test_a_run_without_logs_has_no_such_section(open_report: Open) -> None:
-    page = open_report(a_minute(), VALID)
+    page = open_report(a_minute(), PASSED)
     assert page.locator('#logs, a[href^="#log"]').count() == 0
 
 
@@ -127,14 +127,14 @@ HOSTILE = {
 
 
 def test_hostile_lines_are_inert(open_report: Open, tmp_path: Path) -> None:
-    story = a_minute()
-    folder = run_of(story, tmp_path, routine_lines=0)
+    builder = a_minute()
+    folder = run_of(builder, tmp_path, routine_lines=0)
     with (folder / "n1" / "server.log").open("ab") as log:
         for line in (*HOSTILE, b"x" * 50_000_000, b"the line after"):
-            log.write(log_line(story.ops[-1]["time"], "hostile ").encode().rstrip(b"\n") + line + b"\n")
+            log.write(log_line(builder.ops[-1]["time"], "hostile ").encode().rstrip(b"\n") + line + b"\n")
         log.write(rb'{"msg": "hostile \u202e\u003cb\u003e\n"}' + b"\n")
     (folder / "n2" / '"><img src=x onerror=alert(1)>.log').write_bytes(random.Random(1).randbytes(100_000))
-    page = open_report(folder, VALID, viewport={"width": 390, "height": 800})
+    page = open_report(folder, PASSED, viewport={"width": 390, "height": 800})
     (folder / "n1" / "server.log").unlink()
     page.fill("#log-search", "hostile")
     *texts, long, after, in_json = page.locator(".log-row code").all_text_contents()

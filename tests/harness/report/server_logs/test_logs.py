@@ -23,8 +23,8 @@ from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
 from onethrone.harness.results import log_index
 from onethrone.harness.systems.logs.log_parsing import unix_ns
 from tests.journeys.record import unpack
+from tests.support.report_histories import MS, ReportHistoryBuilder, S, a_minute
 from tests.support.server_logs import START, log_line, write_logs
-from tests.support.stories import MS, S, Story, a_minute
 
 
 def append_batch(folder: Path, batch: log_index.Batch) -> None:
@@ -42,16 +42,16 @@ def logs_of(folder: Path) -> tuple[ServerLogs, Timeline]:
 
 def run_with(folder: Path, lines: Sequence[str], *, skewed: bool = False) -> list[int]:
     """n1 has this log.  It reports a state at 1 s and at 20 s; returns those ops.  A skew lasts from 5 s to 8 s."""
-    story = Story(servers=3)
-    story.look(1 * S, "n1", "the first reason")
-    story.look(20 * S, "n1", "the second reason")
+    builder = ReportHistoryBuilder(servers=3)
+    builder.look(1 * S, "n1", "the first reason")
+    builder.look(20 * S, "n1", "the second reason")
     if skewed:
-        story.fault("clock", 5 * S, 8 * S, ["n1"], [{"clock": ["n1"]}])
-    story.end(30 * S)
-    story.write(folder / "history.jsonl")
+        builder.fault("clock", 5 * S, 8 * S, ["n1"], [{"clock": ["n1"]}])
+    builder.end(30 * S)
+    builder.write(folder / "history.jsonl")
     (folder / "n1").mkdir()
     (folder / "n1" / "server.log").write_text("".join(lines))
-    return story.indexes(role="LOOKING")
+    return builder.indexes(role="LOOKING")
 
 
 def index(folder: Path, lines: Sequence[str], times_ms: Sequence[int], ops: dict[int, int]) -> None:
@@ -251,9 +251,9 @@ def test_large_logs_are_cut_to_what_matters(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_logs_that_fit_are_not_cut(tmp_path: Path) -> None:
-    story = a_minute()
-    story.write(tmp_path / "history.jsonl")
-    write_logs(story, tmp_path, routine_lines=500)
+    builder = a_minute()
+    builder.write(tmp_path / "history.jsonl")
+    write_logs(builder, tmp_path, routine_lines=500)
     assert all(rows_of(log_excerpt.excerpt(*logs_of(tmp_path), []))["text"])
 
 

@@ -20,7 +20,7 @@ from onethrone.harness.systems.interface import Command, ServerSpec
 from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
 from onethrone.nemesis.targets import ClusterView
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, Packets, ensemble, wait_for
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
 
 pytestmark = pytest.mark.lab
 
@@ -77,13 +77,13 @@ class Movable:
         self.hosts.addresses = dict(self.cluster.current_addresses)  # type: ignore[arg-type]
         return {host: answer.expect() for host, answer in answers.items()}
 
-    def resolve(self, kind: str, targets: str, shape: str = "", **params: Any) -> ResolvedFault:
-        fault = Fault(f"f{next(self._ids)}", kind, 0, 1, targets, shape, params)
+    def resolve(self, fault_type: str, targets: str, shape: str = "", **params: Any) -> ResolvedFault:
+        fault = Fault(f"f{next(self._ids)}", fault_type, 0, 1, targets, shape, params)
         return resolve(fault, ClusterView(tuple(self.homes)), seed=1)
 
     @contextlib.contextmanager
-    def fault(self, kind: str, targets: str, shape: str = "", backend: str = "", **params: Any) -> Iterator[Any]:
-        resolved, extra = self.resolve(kind, targets, shape, **params), {"backend": backend} if backend else {}
+    def fault(self, fault_type: str, targets: str, shape: str = "", backend: str = "", **params: Any) -> Iterator[Any]:
+        resolved, extra = self.resolve(fault_type, targets, shape, **params), {"backend": backend} if backend else {}
         self.evidence = self._send({host: own | extra for host, own in resolved.requests(self.homes).items()})
         try:
             yield resolved
@@ -144,10 +144,12 @@ def test_a_partition_never_leaks_and_cuts_no_other_link_while_hosts_move(lab: Mo
     assert heard == {"n1": set(), "n2": {"n3"}, "n3": {"n2"}}
 
 
-def test_a_cut_that_begins_during_a_swap_hits_the_host_and_not_its_old_address(lab: Movable, packets: Packets) -> None:
-    with contextlib.ExitStack() as cut:
+def test_a_partition_that_begins_during_a_swap_hits_the_host_and_not_its_old_address(
+    lab: Movable, packets: Packets
+) -> None:
+    with contextlib.ExitStack() as partition:
         with lab.fault("new-address", "n1, n2", address="swap"):
-            cut.enter_context(lab.fault("refuse", "n1, n3", "link"))
+            partition.enter_context(lab.fault("refuse", "n1, n3", "link"))
             assert lab.evidence["n3"]["moved_peers"] == {lab.address("n1"): "02:00:0a:2a:00:01"}
         assert packets.received("n1", "n3") == packets.received("n3", "n1") == []
         assert packets.received("n2", "n3", all_of_it=True)
@@ -155,14 +157,16 @@ def test_a_cut_that_begins_during_a_swap_hits_the_host_and_not_its_old_address(l
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "params"), [("hold", {}), ("delay", {"delay_ms": 60_000, "backend": "delay-line"})])
+@pytest.mark.parametrize(
+    ("fault_type", "params"), [("hold", {}), ("delay", {"delay_ms": 60_000, "backend": "delay-line"})]
+)
 @pytest.mark.parametrize("moves_first", [False, True])
 def test_a_queue_at_the_sender_follows_its_receiver(
-    lab: Movable, packets: Packets, kind: str, params: dict[str, Any], moves_first: bool
+    lab: Movable, packets: Packets, fault_type: str, params: dict[str, Any], moves_first: bool
 ) -> None:
     if moves_first:
         lab.move("n1, n3", "swap")
-    with lab.fault(kind, "n1, n3", "link", **params):
+    with lab.fault(fault_type, "n1, n3", "link", **params):
         if not moves_first:
             lab.move("n1, n2", "swap")
         assert packets.received("n3", "n1", size=1000) == []
@@ -170,7 +174,7 @@ def test_a_queue_at_the_sender_follows_its_receiver(
 
 
 @pytest.mark.slow
-def test_packets_that_wait_under_an_old_address_do_not_pass_a_cut(lab: Movable, packets: Packets) -> None:
+def test_packets_that_wait_under_an_old_address_do_not_pass_a_partition(lab: Movable, packets: Packets) -> None:
     old = lab.address("n1")
     with lab.fault("partition", "n1", "isolate"):
         with lab.fault("delay", "n3, n1", "link", backend="delay-line", delay_ms=60_000):
@@ -181,7 +185,7 @@ def test_packets_that_wait_under_an_old_address_do_not_pass_a_cut(lab: Movable, 
 
 
 @pytest.mark.slow
-def test_a_cut_of_clients_spares_a_peer_that_has_moved(lab: Movable) -> None:
+def test_isolating_clients_spares_a_peer_that_has_moved(lab: Movable) -> None:
     connect = "python3 -c \"import socket; print(socket.socket().connect_ex(('n1', 7123)))\""
     spared = [lab.homes[host][0] for host in HOSTS]
     lab.hosts.ask("n1", "net", fault="clients", clients={"ports": [7123], "spared": spared})
@@ -259,12 +263,12 @@ def test_hosts_get_their_addresses_back_however_their_injectors_end() -> None:
 @pytest.mark.slow
 def test_a_run_records_each_address_and_its_servers_find_each_other(tmp_path: Path) -> None:
     (tmp_path / "moves.toml").write_text("""fault = [
-        { id = "cut", kind = "partition", targets = "n1", for = 2 },
-        { kind = "new-address", targets = "n1, n2", address = "swap", with = "cut", at = 0.5, for = 0.5 },
-        { kind = "new-address", targets = "n3", late_s = 1, for = 1.5 },
+        { id = "cut", type = "partition", targets = "n1", for = 2 },
+        { type = "new-address", targets = "n1, n2", address = "swap", with = "cut", at = 0.5, for = 0.5 },
+        { type = "new-address", targets = "n3", late_s = 1, for = 1.5 },
     ]""")
     result = onethrone("run", "--hosts", "lab:3", "--schedule", tmp_path / "moves.toml", "--results", tmp_path)
-    assert_valid_unless_starved(result, tmp_path)
+    assert_passed_unless_starved(result, tmp_path)
     ops = list(read(latest_run(tmp_path)))
     addresses = {op.process: op.value["address"] for op in ops if op.f == "address"}
     assert addresses == {"n1": "10.42.0.2", "n2": "10.42.0.1", "n3": "10.42.0.51"}

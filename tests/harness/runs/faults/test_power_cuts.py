@@ -13,8 +13,8 @@ from onethrone.checker.verdict import check
 from onethrone.harness.plan.schema import system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.nemesis.faults import KINDS, describe_changes
-from tests.checker.story import good
+from onethrone.nemesis.faults import FAULT_TYPES, describe_changes
+from tests.checker.history_builder import good
 from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import ROOT
 from tests.support.toml_systems import load_system
@@ -24,16 +24,18 @@ LAB = {"nft", "seccomp", "snapshots"}
 THING = 'start = "thing"\ndata_dir = "."\n{}\n[patterns]\nleads = "leads"\nno_leader = "looks"\n'
 
 
-def drawn_targets(system: str, settings: dict[str, Any], capabilities: set[str]) -> set[str]:
+def generated_targets(system: str, settings: dict[str, Any], capabilities: set[str]) -> set[str]:
     """The targets of the power cuts in the default schedules of a few seeds."""
     with ExitStack() as resources:
         plan, _ = plan_of({"system": system, "hosts": "lab:3", "settings": settings}, resources, dry_run=True)
-    schedules = [run_schedule.draw(plan.replace(seed=seed), system_of(plan), capabilities) for seed in range(4)]
-    return {fault.targets for drawn in schedules for fault in drawn.schedule.faults if fault.kind == "power-cut"}
+    schedules = [run_schedule.generate(plan.replace(seed=seed), system_of(plan), capabilities) for seed in range(4)]
+    return {
+        fault.targets for generated in schedules for fault in generated.schedule.faults if fault.type == "power-cut"
+    }
 
 
 @pytest.mark.parametrize(
-    ("system", "settings", "claims"),
+    ("system", "settings", "survives"),
     [
         ("onethrone", {}, True),
         ("etcd", {}, True),
@@ -47,22 +49,22 @@ def drawn_targets(system: str, settings: dict[str, Any], capabilities: set[str])
         ("pysyncobj", {}, False),
     ],
 )
-def test_seeds_cut_the_power_of_a_system_that_claims_to_survive_it(
-    system: str, settings: dict[str, Any], claims: bool
+def test_seeds_cut_the_power_of_a_system_that_guarantees_to_survive_it(
+    system: str, settings: dict[str, Any], survives: bool
 ) -> None:
-    targets = drawn_targets(system, settings, LAB)
-    assert targets >= {"all", "leader", "follower"} if claims else not targets
+    targets = generated_targets(system, settings, LAB)
+    assert targets >= {"all", "leader", "follower"} if survives else not targets
 
 
 @pytest.mark.parametrize("capabilities", [{"nft"}, LAB | {"power"}])
 def test_no_seed_cuts_the_power_of_hosts_that_cannot_do_it_or_would_have_to_boot(capabilities: set[str]) -> None:
-    assert not drawn_targets("etcd", {}, capabilities)
+    assert not generated_targets("etcd", {}, capabilities)
 
 
-def test_a_system_file_can_make_the_claim_and_its_log_files_are_spared(tmp_path: Path) -> None:
-    assert "power-cut" not in run_schedule.usual_kinds(load_system(tmp_path, THING.format("")))
+def test_a_system_file_can_declare_the_guarantee_and_its_log_files_are_spared(tmp_path: Path) -> None:
+    assert "power-cut" not in run_schedule.usual_fault_types(load_system(tmp_path, THING.format("")))
     system = load_system(tmp_path, THING.format('survives_power_cut = true\nlog_files = ["./logs/{host}.log"]'))
-    assert "power-cut" in run_schedule.usual_kinds(system)
+    assert "power-cut" in run_schedule.usual_fault_types(system)
     assert system.server("n1").own_logs == ["data/logs/n1.log"]
 
 
@@ -81,7 +83,7 @@ def test_the_loss_is_put_into_words() -> None:
         "n4: only killed, since we cannot tell what it had synced: it uses io_uring",
         "n5: nothing lost, db may have kept unsynced data (it is large)",
     ]
-    describe = KINDS["power-cut"].describe
+    describe = FAULT_TYPES["power-cut"].describe
     assert describe(True, ["n1"], {"evidence": evidence}) == "n1 dies in a power cut that takes 1,201 unsynced bytes"
     for other in ({"n1": {"status": "off"}}, {"n1": 3}, None):
         assert describe(True, ["n1"], {"evidence": other}) == "n1 dies in a power cut"
@@ -96,12 +98,12 @@ def test_the_loss_is_put_into_words() -> None:
     ],
 )
 def test_the_verdict_says_where_no_loss_was_tested(evidence: dict[str, Any], kept: list[str], tmp_path: Path) -> None:
-    story = good()
+    builder = good()
     for step, at in (("start", 5.5), ("stop", 6.0)):
         value = {"fault": "cut", "step": step, "hosts": ["n1"], "effects": [{"down": ["n1"]}] * (step == "start")}
-        story.add("nemesis", "invoke", "power-cut", value, at=at)
-        story.add("nemesis", "ok", "power-cut", value | {"evidence": {"n1": evidence}}, at=at + 0.01)
-    verdict = story.check(tmp_path)
+        builder.add("nemesis", "invoke", "power-cut", value, at=at)
+        builder.add("nemesis", "ok", "power-cut", value | {"evidence": {"n1": evidence}}, at=at + 0.01)
+    verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert list(verdict.kept_unsynced.values()) == kept
     assert not kept or kept[0] in verdict.summary
@@ -113,7 +115,7 @@ def test_a_server_that_does_not_sync_its_log_is_caught_and_the_run_replays(tmp_p
     options = ("--hosts", "lab:3", "--schedule", ALL_AT_ONCE, "--results", tmp_path)
     result = onethrone("run", *options, "--bug", "log-not-synced")
     run = latest_run(tmp_path)
-    assert "durability" in check(run).broken, result.stdout + result.stderr
+    assert "durability" in check(run).violated, result.stdout + result.stderr
     assert "bytes lost in version-2/txnlog" in (run / "report.html").read_text()
     assert json.loads(onethrone("replay", run, "--json").stdout)["verdict_same"] is True
 

@@ -203,7 +203,7 @@ def test_a_host_that_lost_its_power_comes_back_in_the_run_and_serves_again(hosts
         (tmp_path / f"{host}.pid").write_text(str(pid))
     (tmp_path / "switch").write_text(SWITCH)
     (tmp_path / "switch").chmod(0o755)
-    cut = {"kind": "power-cut", "targets": "leader"}
+    cut = {"type": "power-cut", "targets": "leader"}
     faults = [{**cut, "id": "f1", "at_s": 1.2, "for_s": 0.5}, {**cut, "id": "f2", "at_s": 3, "for_s": 3}]
     times = {"duration_s": 9, "calm_s": 1, "majority_at_s": 8, "everyone_at_s": 8.5, "until": "converged"}
     schedule = {"schema": 3, "seed": 7, "servers": 3, **times, "faults": faults}

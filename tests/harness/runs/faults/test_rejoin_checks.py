@@ -21,7 +21,7 @@ from onethrone.harness.runs.scheduling.run_schedule import usable_capabilities
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem, ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import Ensemble, Node, Profile, Timing
-from onethrone.nemesis.faults import KINDS, Request
+from onethrone.nemesis.faults import FAULT_TYPES, Request
 from tests.support.injectors import wait_for
 
 DEADLINE_S = 240
@@ -41,7 +41,7 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
         monitor.report("n1", "state", leads, controller_ns=recorder.origin_ns)
         monitor.faults_in_force = True
         checks = RejoinChecks(
-            Profile("toy", (), Timing(detect_s=1.0, boot_bound_s=0.01)), monitor, send_all, decisions.__setitem__
+            Profile("toy", (), Timing(detect_s=1.0, boot_deadline_s=0.01)), monitor, send_all, decisions.__setitem__
         )
         for host in ("n2", "n1"):
             checks.begin(host, "f1")
@@ -60,24 +60,26 @@ def test_the_data_of_attached_servers_is_out_of_reach() -> None:
         (AttachedSystem(ours, nodes, {"n1": theirs}, ConfiguredServers(None, {"n1": 1}, {})), True),
     ):
         reasons = usable_capabilities({"n1": {}}, system)["n1"]
-        assert {bool(reasons[kind.needs]) for kind in KINDS.values() if kind.alone} == {is_refused}
+        assert {bool(reasons[fault_type.needs]) for fault_type in FAULT_TYPES.values() if fault_type.alone} == {
+            is_refused
+        }
 
 
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_a_live_cluster_recovers_from_each_kind(tmp_path: Path) -> None:
-    kinds: dict[str, dict[str, Any]] = {
+def test_a_live_cluster_recovers_from_each_fault_type(tmp_path: Path) -> None:
+    fault_types: dict[str, dict[str, Any]] = {
         "restore": {},
         "bitflip": {"file": "txnlog", "offset": 0},
         "truncate": {"file": "txnlog", "bytes": 1},
         "wipe": {},
     }
-    with onethrone.Cluster(results=tmp_path, kinds=["restore"]) as cluster:
+    with onethrone.Cluster(results=tmp_path, faults=["restore"]) as cluster:
         with pytest.raises(UsageError, match="one copy"):
             cluster.fault("restore", "n1", copy_at_s=1)
-        for kind, params in kinds.items():
-            with cluster.fault(kind, "n1", **params):
+        for fault_type, params in fault_types.items():
+            with cluster.fault(fault_type, "n1", **params):
                 assert cluster.status()["n1"].role == "down"
             cluster.wait_until(lambda: cluster.status()["n1"].role in ("leader", "follower"), timeout_s=DEADLINE_S)
             cluster.wait_for_convergence(timeout_s=DEADLINE_S)

@@ -14,7 +14,7 @@ from tests.support.paths import SCHEDULES
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
-def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_break_nothing(tmp_path: Path) -> None:
+def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_violate_nothing(tmp_path: Path) -> None:
     schedule, plan = SCHEDULES / "whole-ensemble.json", tmp_path / "plan.toml"
     plan.write_text("workload.rate_per_s = 60\n")  # a full disk refuses no write until the log's last page is full
     result = onethrone("run", "--hosts", "lab:3", "--plan", plan, "--schedule", schedule, "--results", tmp_path)
@@ -34,13 +34,13 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_br
     assert sum(seen.get("packets", 0) for seen in held.values()) > 0
 
 
-def test_a_fast_run_holds_a_timed_fault_until_the_users_own_bound_convicts(tmp_path: Path) -> None:
+def test_a_fast_run_holds_a_timed_fault_until_the_users_own_deadline_fails_the_run(tmp_path: Path) -> None:
     """The bound is 9 s, and 5 s with the divided timeouts."""
-    (tmp_path / "cut.toml").write_text('fault = [{ kind = "partition", targets = "leader", for = "6s" }]\n')
+    (tmp_path / "cut.toml").write_text('fault = [{ type = "partition", targets = "leader", for = "6s" }]\n')
     options = ("--speedup", "5", "--bug", "leader-silence-ignored", "--schedule", tmp_path / "cut.toml")
     result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path)
     verdict = check(latest_run(tmp_path))
     if not any(op.f == "starved" for op in read(latest_run(tmp_path))):  # a stall restarts the clock
-        assert verdict.broken == ["convergence"], result.stdout + result.stderr
+        assert verdict.violated == ["convergence"], result.stdout + result.stderr
     assert all(violation.numbers["waited_s"] > 9 for violation in verdict.violations)
     assert verdict.speedup == 5

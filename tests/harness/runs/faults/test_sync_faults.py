@@ -14,10 +14,10 @@ from tests.support.processes import ONETHRONE, wait_for_exit
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-SCHEDULE = '[[fault]]\nkind = "disk-slow"\ntargets = "leader"\ndelay_ms = 60000\nfor = "3s"\n'
+SCHEDULE = '[[fault]]\ntype = "disk-slow"\ntargets = "leader"\ndelay_ms = 60000\nfor = "3s"\n'
 
 
-def test_the_death_of_a_supervisor_of_syncs_is_our_failure_and_accuses_nobody(tmp_path: Path) -> None:
+def test_the_death_of_a_supervisor_of_syncs_is_our_failure_and_blames_nobody(tmp_path: Path) -> None:
     (tmp_path / "hang.toml").write_text(SCHEDULE)
     history = tmp_path / "current" / "history.jsonl"
     with Lab.up(3) as lab:
@@ -34,4 +34,4 @@ def test_the_death_of_a_supervisor_of_syncs_is_our_failure_and_accuses_nobody(tm
     assert controller.returncode == 2, output
     assert f"{host}: the supervisor of its server's syncs ended" in output
     verdict = check(latest_run(tmp_path))
-    assert (verdict.valid, verdict.broken) == ("unknown", [])
+    assert (verdict.valid, verdict.violated) == ("unknown", [])

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import onethrone
-from onethrone.errors import PromiseViolated, UsageError, WaitTimeout
+from onethrone.errors import GuaranteeViolated, UsageError, WaitTimeout
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -35,7 +35,7 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[onethrone.Cluster
         seen[:] = [op for op in ops if (op.f, op.type) == ("forbidden", "ok")]
         return (onethrone.Violation(f"{op.value} is forbidden", [op]) for op in seen)
 
-    with onethrone.Cluster(results=tmp_path_factory.mktemp("results"), promises=[nothing_is_forbidden]) as cluster:
+    with onethrone.Cluster(results=tmp_path_factory.mktemp("results"), guarantees=[nothing_is_forbidden]) as cluster:
         yield cluster
     assert len(cluster.result.violations) == len(seen)
     with pytest.raises(UsageError, match="is closed"):
@@ -100,17 +100,17 @@ def test_a_check_ends_all_faults_and_raises_each_violation_once(live: onethrone.
 
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(put, range(20)))
-    with live.storm(["pause"]), live.operation("forbidden", "first"):
+    with live.random_faults(["pause"]), live.operation("forbidden", "first"):
         pass
-    with live.partition("n2"), pytest.raises(PromiseViolated, match="first is forbidden") as first:
+    with live.partition("n2"), pytest.raises(GuaranteeViolated, match="first is forbidden") as first:
         live.check()
     quiet = live.check()
     assert sorted(op.value for op in quiet.ops() if (op.f, op.type) == ("put", "ok")) == list(range(20))
-    assert not {"cut-off", "ended-early", "events-missing"} & {reason.code for reason in quiet.unknown}
+    assert not {"cut-off", "ended-early", "events-missing"} & {reason.code for reason in quiet.inconclusive}
 
     with live.operation("forbidden", "second"):
         pass
-    with pytest.raises(PromiseViolated, match="second is forbidden") as second:
+    with pytest.raises(GuaranteeViolated, match="second is forbidden") as second:
         live.check()
     assert [violation.message for violation in second.value.violations] == ["second is forbidden"]
     assert first.value.run.report

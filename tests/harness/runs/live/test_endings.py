@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError
+from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError
 from onethrone.harness.workloads import custom
 from tests.support.lab_runs import until
 from tests.support.processes import wait_for_exit
@@ -22,8 +22,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.timeout(900)]
 DEADLINE_S = 240
 
 
-def test_a_check_sees_the_acts_that_a_host_holds_back_and_a_dead_controller_is_an_error(tmp_path: Path) -> None:
-    def acts() -> int:
+def test_a_check_sees_the_work_reports_that_a_host_holds_back_and_a_dead_controller_is_an_error(tmp_path: Path) -> None:
+    def count_work_reports() -> int:
         return sum(op.f == "act" for op in cluster.check().ops())
 
     candidate = 'while :; do test "$(hostname)" = n1 && echo ACT; sleep 0.05; done'
@@ -31,21 +31,23 @@ def test_a_check_sees_the_acts_that_a_host_holds_back_and_a_dead_controller_is_a
     with pytest.raises(HarnessError, match="was killed by signal 9"), cluster:  # noqa: PT012
         followers = cluster.wait_until(cluster.followers, timeout_s=DEADLINE_S)  # n2 may report its start late
         assert (cluster.wait_for_leader(timeout_s=DEADLINE_S), followers, cluster.endpoints()) == ("n1", ["n2"], [])
-        with contextlib.suppress(PromiseViolated):  # a candidate may stall on a busy machine
-            cluster.wait_until(lambda: acts() >= 3, timeout_s=DEADLINE_S)  # from now on, a host records one in 30 s
+        with contextlib.suppress(GuaranteeViolated):  # a candidate may stall on a busy machine
+            cluster.wait_until(
+                lambda: count_work_reports() >= 3, timeout_s=DEADLINE_S
+            )  # from now on, a host records one in 30 s
             for _ in range(2):
-                before = acts()
-                cluster.wait_until(lambda: acts() > before, timeout_s=25)  # noqa: B023
+                before = count_work_reports()
+                cluster.wait_until(lambda: count_work_reports() > before, timeout_s=25)  # noqa: B023
         os.kill(cluster._started().pid, signal.SIGKILL)
         cluster.wait_until(lambda: False, timeout_s=DEADLINE_S)
 
 
-def test_a_block_whose_promise_has_crashed_does_not_end_in_silence(tmp_path: Path) -> None:
+def test_a_block_whose_guarantee_has_crashed_does_not_end_in_silence(tmp_path: Path) -> None:
     def crashes(ops: object) -> None:
         raise KeyError("typo")
 
-    cluster = onethrone.Cluster(promises=[crashes], workload=None, results=tmp_path)
-    with pytest.warns(UnknownVerdictWarning, match="typo") as warnings, cluster:
+    cluster = onethrone.Cluster(guarantees=[crashes], workload=None, results=tmp_path)
+    with pytest.warns(InconclusiveWarning, match="typo") as warnings, cluster:
         pass
     assert __file__ in [warning.filename for warning in warnings]
 
@@ -75,7 +77,7 @@ def nothing_is_paused(ops):
     return [onethrone.Violation("a pause", [op]) for op in ops if op.f == "pause"][:1]
 
 if __name__ == "__main__":
-    with onethrone.Cluster(promises=[nothing_is_paused], workload=None) as cluster, cluster.pause("n1"):
+    with onethrone.Cluster(guarantees=[nothing_is_paused], workload=None) as cluster, cluster.pause("n1"):
         fork = os.fork()
         if not fork:
             os.close(1), os.close(2)
@@ -88,7 +90,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda number: number.name)
-def test_after_a_signal_the_run_is_healed_and_judged_although_a_fork_holds_the_pipes(
+def test_after_a_signal_the_run_is_healed_and_checked_although_a_fork_holds_the_pipes(
     tmp_path: Path, number: signal.Signals
 ) -> None:
     handler = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"
@@ -107,7 +109,7 @@ def test_after_a_signal_the_run_is_healed_and_judged_although_a_fork_holds_the_p
             os.close(keeps_the_fork)
     run = onethrone.load(folder)
     assert has_paramiko == "False"
-    assert ("PromiseViolated" in errors) == (number == signal.SIGINT)
+    assert ("GuaranteeViolated" in errors) == (number == signal.SIGINT)
     assert [violation.message for violation in run.violations] == ["a pause"]
     assert [(op.type, op.value["step"]) for op in run.ops() if op.f == "pause"][-1] == ("ok", "stop")
     assert "ended-early" in [reason.code for reason in run.warnings]

@@ -27,6 +27,6 @@ def test_the_leader_is_replaced_and_the_schedule_repeats_that(tmp_path: Path) ->
         with pytest.raises(UsageError, match="spares=2"):
             cluster.add_member()
     assert cluster.result.violations == []
-    assert [(fault.kind, fault.targets) for fault in load(cluster.folder / "schedule.json").faults] == [
+    assert [(fault.type, fault.targets) for fault in load(cluster.folder / "schedule.json").faults] == [
         ("replace-member", "leader")
     ]

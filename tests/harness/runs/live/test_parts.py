@@ -76,8 +76,8 @@ def test_with_groups_every_group_needs_a_leader_unless_one_is_named(monitor: Clu
         status.find_group("invoices")
 
 
-def violation(promise: str, ops: list[int], **numbers: float) -> Violation:
-    return Violation(promise, f"ops {ops}", ops, ["n1"], [], max(ops), code=promise, numbers=numbers)
+def violation(guarantee: str, ops: list[int], **numbers: float) -> Violation:
+    return Violation(guarantee, f"ops {ops}", ops, ["n1"], [], max(ops), code=guarantee, numbers=numbers)
 
 
 def test_a_violation_that_goes_on_is_old_and_another_with_the_same_first_op_is_new() -> None:
@@ -132,7 +132,7 @@ def test_the_controller_refuses_a_schedule_and_imports_nothing_from_the_working_
     for name in ("node", "queue", "paramiko", "tomllib"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit(3)")
     with pytest.raises(UsageError, match="not from a schedule"):
-        onethrone.Cluster(schedule=[{"kind": "kill", "targets": "leader"}]).start()
+        onethrone.Cluster(schedule=[{"type": "kill", "targets": "leader"}]).start()
     assert not (tmp_path / "results").exists()
 
 

@@ -82,7 +82,7 @@ class Bench:
     def is_late(self) -> bool:
         return False
 
-    def describe_bound(self) -> str:
+    def describe_deadline(self) -> str:
         return "the cluster has not converged in time"
 
     def outcome(self) -> str:
@@ -140,10 +140,10 @@ def test_a_wait_becomes_the_condition_of_the_next_step_only(bench: Bench) -> Non
         (("murder", ["n1"]), "there is no kind 'murder'"),
         (("kill", ["n9"]), "there is no host or target 'n9'"),
         (("kill", []), "kill needs targets"),
-        (("kill", ["acting"]), "acting needs candidates for a lease"),
+        (("kill", ["working"]), "working needs candidates for a lease"),
         (("loss", ["n1"]), "loss needs percent"),
         (("delay", ["n1"], "", {"delay_ms": 5}), "cannot do delay: no netem here"),
-        (("clock", ["n1"], "", {"change": "freeze"}), r"(?s)before the servers start.*kinds=\['clock'\]"),
+        (("clock", ["n1"], "", {"change": "freeze"}), r"(?s)before the servers start.*faults=\['clock'\]"),
         (("rolling-restart", ["n1"]), "each chooses its own servers"),
     ],
 )
@@ -154,11 +154,11 @@ def test_a_wrong_request_says_why_and_leaves_no_trace(bench: Bench, request_: tu
     assert not bench.history("nemesis")
 
 
-@pytest.mark.parametrize("bench", [{"kinds": ("clock",)}], indirect=True)
-def test_an_announced_kind_is_prepared_and_the_free_ones_stay(bench: Bench) -> None:
+@pytest.mark.parametrize("bench", [{"faults": ("clock",)}], indirect=True)
+def test_an_announced_fault_type_is_prepared_and_the_free_ones_stay(bench: Bench) -> None:
     bench.nemesis.start("clock", ["n1"], params={"change": "freeze"})
     bench.nemesis.start("kill", ["n3"])
-    with pytest.raises(UsageError, match=r"kinds=\['clock', 'disk-full'\]"):
+    with pytest.raises(UsageError, match=r"faults=\['clock', 'disk-full'\]"):
         bench.nemesis.start("disk-full", ["n1"])
 
 
@@ -197,7 +197,7 @@ def test_stopping_a_fault_of_several_parts_waits_for_the_last_one(bench: Bench) 
     bench.nemesis.stop(bench.nemesis.start("rolling-restart", for_s=0.06).id)
     assert not bench.in_force
     [saved] = bench.saved()
-    assert (saved.kind, saved.targets) == ("rolling-restart", "oldest")
+    assert (saved.type, saved.targets) == ("rolling-restart", "oldest")
     assert {value["fault"] for value in bench.history("nemesis")} == {"f1", "f1_2", "f1_3"}
 
 
@@ -213,20 +213,20 @@ def test_a_fault_with_a_length_ends_by_itself(bench: Bench) -> None:
     eventually(lambda: not bench.nemesis.in_force())
 
 
-def test_a_storm_goes_on_until_it_is_stopped_and_leaves_the_tests_own_fault(bench: Bench) -> None:
+def test_random_faults_go_on_until_they_are_stopped_and_leave_the_tests_own_fault(bench: Bench) -> None:
     own = bench.nemesis.start("kill", ["n1"])
-    bench.nemesis.start_storm(["pause"])
+    bench.nemesis.start_random_faults(["pause"])
     with pytest.raises(UsageError, match="a storm is running already"):
-        bench.nemesis.start_storm()
+        bench.nemesis.start_random_faults()
     eventually(lambda: len(bench.saved()) > 2)
-    bench.nemesis.stop_storm()
+    bench.nemesis.stop_random_faults()
     assert bench.nemesis.in_force() == [own]
     assert bench.in_force == {("n1", "f1")}
-    assert {fault.kind for fault in bench.saved()[1:]} == {"pause"}
+    assert {fault.type for fault in bench.saved()[1:]} == {"pause"}
     assert {fault.id for fault in bench.saved()} == {value["fault"] for value in bench.history("nemesis")}
 
 
-def test_recovery_heals_and_a_later_fault_begins_the_storm_again(tmp_path: Path) -> None:
+def test_recovery_heals_and_a_later_fault_begins_the_fault_phase_again(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     with bench.nemesis as nemesis:
         nemesis.start("kill", ["n1"])
@@ -242,14 +242,14 @@ def test_recovery_heals_and_a_later_fault_begins_the_storm_again(tmp_path: Path)
     assert [fault.after for fault in bench.saved()] == ["", "converged"]
 
 
-def test_leaving_undoes_everything_and_ends_the_storm(tmp_path: Path) -> None:
+def test_leaving_undoes_everything_and_stops_random_faults(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     with contextlib.closing(bench.recorder), bench.nemesis as nemesis:
         nemesis.start("kill", ["n1"])
-        nemesis.start_storm()
+        nemesis.start_random_faults()
         eventually(lambda: len(nemesis.in_force()) > 1)
     assert not bench.in_force
-    assert not [thread for thread in threading.enumerate() if thread.name == "nemesis-storm"]
+    assert not [thread for thread in threading.enumerate() if thread.name == "nemesis-random-faults"]
 
 
 def test_a_request_for_the_leader_waits_for_one_and_can_be_interrupted(bench: Bench) -> None:

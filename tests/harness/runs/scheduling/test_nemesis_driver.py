@@ -32,8 +32,8 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("onethrone.nemesis.scheduler.UNDO_AGAIN_S", 0.01)
 
 
-FREEZE = Fault(id="f1", kind="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
-PAUSE = Fault(id="f2", kind="pause", at_s=0.05, for_s=0.1, targets="all")
+FREEZE = Fault(id="f1", type="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
+PAUSE = Fault(id="f2", type="pause", at_s=0.05, for_s=0.1, targets="all")
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 
@@ -95,15 +95,17 @@ def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> 
         assert steps(ops, fault) == ["invoke start", "ok start", "invoke stop", "ok stop"]
 
 
-def test_a_burst_of_a_scenario_waits_for_the_cut_before_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_burst_of_a_scenario_waits_for_the_partition_before_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def slowly(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         time.sleep(0.1)
         return yes(orders)
 
     monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.ANSWER_WAIT_S", DEADLINE_S)
-    cut = Fault("f1", "partition", 0.0, 0.1, "n1", "isolate", scenario="uncommitted-tail.1")
-    burst = Fault("f2", "load", 0.002, 0.1, "n1", params={"writers": 2}, scenario=cut.scenario)
-    ops, _ = conducted(tmp_path / "history.jsonl", slowly, cut, burst)
+    partition = Fault("f1", "partition", 0.0, 0.1, "n1", "isolate", scenario="uncommitted-tail.1")
+    burst = Fault("f2", "load", 0.002, 0.1, "n1", params={"writers": 2}, scenario=partition.scenario)
+    ops, _ = conducted(tmp_path / "history.jsonl", slowly, partition, burst)
     assert [(op.f, op.type) for op in ops[:3]] == [("partition", "invoke"), ("partition", "ok"), ("load", "invoke")]
 
 
@@ -152,7 +154,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
     class SlowCluster:
         outcomes = iter(["", "", "", "converged"])
 
-        def describe_bound(self) -> str:
+        def describe_deadline(self) -> str:
             return "the cluster has not converged in time"
 
         def outcome(self) -> str:
@@ -199,7 +201,7 @@ def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
 
     record, progress = Steps(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
-    schedule = Schedule.storm_only([Fault("f1", "pause", 0.0, 0.01, "all")], servers=3, end_s=0.1)
+    schedule = Schedule.fault_phase_only([Fault("f1", "pause", 0.0, 0.01, "all")], servers=3, end_s=0.1)
     watch: Any = LateCluster()
     NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch).run()
     record.close()
@@ -223,10 +225,10 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     assert (seen, monitor.faults_in_force) == ([True, True], False)
 
 
-def test_the_cut_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
-    cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
+def test_the_partition_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
+    partition = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
     schedule = Schedule(
-        seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=0.0, full_recovery_at_s=60, faults=(cut,)
+        seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=0.0, full_recovery_at_s=60, faults=(partition,)
     )
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor = ClusterMonitor(record, HOSTS, (), progress)
@@ -426,7 +428,7 @@ def test_the_first_partition_does_not_wait_for_an_import() -> None:
 
 def test_recovery_waits_for_a_triggered_fault_that_answers_late(tmp_path: Path) -> None:
     """A graceful stop can take longer than both recovery phases, and the history shows it only afterwards."""
-    stop = Fault(id="f1", kind="stop", at_s=0.0, for_s=0.01, targets="reporter", when=When(event="vote", within_s=0.01))
+    stop = Fault(id="f1", type="stop", at_s=0.0, for_s=0.01, targets="reporter", when=When(event="vote", within_s=0.01))
     schedule = Schedule(
         seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.05, full_recovery_at_s=0.07, faults=(stop,)
     )

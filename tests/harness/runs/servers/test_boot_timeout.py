@@ -11,7 +11,7 @@ from onethrone.checker.history import Writer, read
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.series.deadlines import PhaseTimer, RunDeadlines
-from tests.support.lab_runs import assert_valid_unless_starved, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, onethrone
 
 SYSTEM = r"""
 detect_s = 0.5
@@ -23,7 +23,7 @@ exec sleep 600'''
 leads = 'leader is {id} in epoch (?P<epoch>\d+)'
 follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
 no_leader = 'no leader'
-[claims]
+[guarantees]
 convergence = "1s"
 """
 
@@ -61,9 +61,9 @@ def test_a_campaign_does_not_kill_a_run_whose_health_checks_allow_a_slow_boot(tm
 @pytest.mark.slow
 def test_a_restart_within_the_users_timeout_is_not_blamed(tmp_path: Path) -> None:
     system, schedule = toy(tmp_path, 'sleep 2; echo "leader is n1 in epoch 1"'), tmp_path / "kill.json"
-    schedule.write_text(json.dumps({"faults": [{"kind": "kill", "targets": "n2", "for_s": 0.5}]}))
+    schedule.write_text(json.dumps({"faults": [{"type": "kill", "targets": "n2", "for_s": 0.5}]}))
     options = ("--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path, "--start-timeout", "60")
-    assert_valid_unless_starved(onethrone("run", "--system", system, *options), tmp_path)
+    assert_passed_unless_starved(onethrone("run", "--system", system, *options), tmp_path)
     assert next(iter(read(tmp_path / "latest"))).value["bounds"]["restart_s"] == 60
     assert load(tmp_path / "latest/plan.toml").time.boot_limit_s == 60
 

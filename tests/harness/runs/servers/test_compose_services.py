@@ -10,7 +10,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.harness.systems import tools
 from tests.support import images
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run
 from tests.support.processes import wait_for_exit
 from tests.support.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, sandbox
 
@@ -58,17 +58,17 @@ chown app /config/*.env && chmod 600 /config/*.env && echo configured
 """
 SCHEDULE = """
 [[fault]]
-kind = "new-address"
+type = "new-address"
 targets = "n1"
 for = "2s"
 
 [[fault]]
-kind = "partition"
+type = "partition"
 targets = "leader"
 for = "5s"
 
 [[fault]]
-kind = "wipe"
+type = "wipe"
 targets = "n2"
 for = "1s"
 """
@@ -84,7 +84,7 @@ def box() -> Iterator[Sandbox]:
         yield machine
 
 
-def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(box: Sandbox) -> None:
+def test_etcd_that_a_job_configures_through_a_shared_folder_passes(box: Sandbox) -> None:
     (config := box.home / "config").mkdir()
     (config / "setup.sh").write_text(SETUP)
     (box.home / "faults.toml").write_text(SCHEDULE)
@@ -97,7 +97,7 @@ def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(box: Sandbo
         process = box.start_onethrone("run", "--system", "compose.yaml", "--schedule", "faults.toml", "-v")
         output, errors = wait_for_exit(process, DEADLINE_S)
     result = subprocess.CompletedProcess(process.args, process.returncode, output, errors)
-    assert_valid_unless_starved(result, box.home / "results")
+    assert_passed_unless_starved(result, box.home / "results")
     assert not box.as_root("ls /var/tmp").strip()
     run = latest_run(box.home / "results")
     first, *_, end = read(run)

@@ -173,7 +173,7 @@ HOSTILE: dict[str, Callable[[], bytes]] = {
 
 
 @pytest.mark.parametrize("what", HOSTILE)
-def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_recorded_and_the_verdict_is_unknown(
+def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_recorded_and_the_verdict_is_inconclusive(
     what: str, hosts: LocalHosts
 ) -> None:
     hosts.write("n1", leads(1, 1))
@@ -186,7 +186,7 @@ def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_recorded_and_the
     assert [op.process for op in hosts.ops("state")] == ["n1", "n2"]
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
-    assert ("events-missing", ("n2",)) in {(reason.code, reason.servers) for reason in verdict.unknown}
+    assert ("events-missing", ("n2",)) in {(reason.code, reason.servers) for reason in verdict.inconclusive}
 
 
 @pytest.mark.parametrize("what", HOSTILE)
@@ -197,10 +197,10 @@ def test_a_violation_that_is_recorded_after_a_line_that_cannot_be_used_is_still_
     hosts.write("n2", HOSTILE[what](), leads(2, 1))
     verdict = hosts.end()
     assert verdict.valid is False
-    assert "unique-leader" in verdict.broken
+    assert "unique-leader" in verdict.violated
 
 
-def test_a_leader_without_an_epoch_refuses_a_run_that_judges_epochs(hosts: LocalHosts) -> None:
+def test_a_leader_without_an_epoch_refuses_a_run_that_checks_epochs(hosts: LocalHosts) -> None:
     hosts.write("n2", HOSTILE["established without an epoch"]())
     hosts.end()
     assert "n2 leads without an epoch" in str(hosts.intake.refusal)
@@ -211,7 +211,7 @@ def test_all_lines_that_can_be_used_count(hosts: LocalHosts) -> None:
     hosts.write("n2", follows(2, 1, 1))
     verdict = hosts.end()
     assert hosts.ops("unreadable") == []
-    assert "events-missing" not in {reason.code for reason in verdict.unknown}
+    assert "events-missing" not in {reason.code for reason in verdict.inconclusive}
 
 
 def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(hosts: LocalHosts) -> None:
@@ -235,7 +235,7 @@ def test_a_last_line_is_no_loss_if_it_began_during_the_shutdown(hosts: LocalHost
     hosts.listen()
     hosts.injector("n2").clock.exchange(*[time.monotonic_ns()] * 4)
     hosts.write("n2", torn[9:] if begun_before else torn)
-    assert ("events-missing" in {reason.code for reason in hosts.end().unknown}) == begun_before
+    assert ("events-missing" in {reason.code for reason in hosts.end().inconclusive}) == begun_before
 
 
 def test_a_graceful_stop_has_its_usual_time_in_a_fast_run(tmp_path: Path) -> None:
@@ -458,7 +458,7 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
         assert op.latest - op.earliest < width_max, "between two looks at the file, and not any time"
 
 
-def test_groups_are_written_down_once_and_judged_each_by_itself(tmp_path: Path) -> None:
+def test_groups_are_written_down_once_and_checked_each_by_itself(tmp_path: Path) -> None:
     """Two servers lead term 1, each of another group; then n2 leads it in the group of n1, too."""
     hosts = LocalHosts(tmp_path, "nats")
     now = datetime.now(UTC) + timedelta(milliseconds=50)

@@ -24,7 +24,7 @@ from tests.support.processes import ONETHRONE, wait_for_exit
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-SCHEDULE = SCHEDULES / "one-cut.json"
+SCHEDULE = SCHEDULES / "one-partition.json"
 HEAL_AFTER_S = 6.0
 SHORT_FINAL_READS = pytest.mark.parametrize("run", [20], indirect=True)
 
@@ -66,12 +66,12 @@ class Run:
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
         try:
-            until(self._cut_is_over, "the cut is over")
+            until(self._partition_is_over, "the cut is over")
         except BaseException:
             self.kill()
             raise
 
-    def _cut_is_over(self) -> bool:
+    def _partition_is_over(self) -> bool:
         assert self.process.poll() is None, self.process.communicate()[0]
         return any(op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop" for op in self.ops())
 
@@ -118,7 +118,7 @@ def ours(lab: Lab, host: str) -> list[str]:
     return [line for line in on_host(lab, host, "ps -eo args=").splitlines() if "onethrone" in line and ".pyz" in line]
 
 
-def accuses_nobody(verdict: Verdict) -> None:
+def assert_blames_nobody(verdict: Verdict) -> None:
     assert verdict.valid == "unknown", verdict.summary
     assert verdict.violations == []
 
@@ -156,7 +156,7 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
     write(run, f"n{other}", HOSTILE + ANOTHER_LEADER, epoch, other)
     verdict, _ = run.end()
     assert verdict.valid is False
-    assert "unique-leader" in verdict.broken
+    assert "unique-leader" in verdict.violated
     assert sum(op.f == "unreadable" for op in run.ops()) == 6
     assert "stopped" in [op.f for op in run.ops() if op.process == f"n{other}"], "it is heard to the end"
     streams = run.ops()[-1].value["streams"]
@@ -168,19 +168,19 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
 def test_a_controller_that_stood_still_until_the_injectors_exited_knows_nothing(run: Run) -> None:
     run.stand_still(3.5 * HEAL_AFTER_S)
     verdict, output = run.end()
-    accuses_nobody(verdict)
+    assert_blames_nobody(verdict)
     assert re.search("undid every fault|it is lost", output), output
 
 
 @SHORT_FINAL_READS
-def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Run) -> None:
+def test_injectors_killed_while_the_controller_stood_still_blame_nobody(run: Run) -> None:
     run.process.send_signal(signal.SIGSTOP)
     for host in ("n1", "n2"):
         run.kill_injector(host)
     time.sleep(1.5 * HEAL_AFTER_S)
     run.process.send_signal(signal.SIGCONT)
     verdict, output = run.end()
-    accuses_nobody(verdict)
+    assert_blames_nobody(verdict)
     assert re.search("n3: .*(undid every fault|it is lost)", output), output
 
 
@@ -193,7 +193,7 @@ def test_a_host_whose_injector_and_watchdog_were_killed_is_lost_at_once_and_its_
     strange = subprocess.Popen(["ssh", "-F", run.lab.ssh_config, "n2", "exec sleep 611"], stdin=subprocess.DEVNULL)
     try:
         verdict, output = run.end()
-        accuses_nobody(verdict)
+        assert_blames_nobody(verdict)
         assert "n2: it is lost" in output
         assert re.search(r"n2: ended the server that its injector left \(process \d+\)", output), output
         assert ours(run.lab, "n2") == []
@@ -215,7 +215,7 @@ def test_when_every_host_is_lost_the_run_ends_with_a_verdict(run: Run) -> None:
         capture_output=True, timeout=60, check=False,
     )  # fmt: skip
     verdict, output = run.end()
-    accuses_nobody(verdict)
+    assert_blames_nobody(verdict)
     assert "ssh_config" in output
     assert "n2: its injector is lost, and it cannot be healed now" in output
     end = run.ops()[-1].value
@@ -230,7 +230,7 @@ CLOSE = (
 
 
 @SHORT_FINAL_READS
-def test_servers_whose_ports_a_firewall_closed_during_the_run_are_not_accused_of_having_no_leader(run: Run) -> None:
+def test_servers_whose_ports_a_firewall_closed_during_the_run_are_not_blamed_for_having_no_leader(run: Run) -> None:
     for host in run.lab.hosts:
         on_host(run.lab, host, CLOSE)
     try:
@@ -238,7 +238,7 @@ def test_servers_whose_ports_a_firewall_closed_during_the_run_are_not_accused_of
     finally:
         for host in run.lab.hosts:
             on_host(run.lab, host, "nft delete table inet firewall")
-    accuses_nobody(verdict)
+    assert_blames_nobody(verdict)
     assert "n1 cannot reach n2 at 10.42.0.2 ports 2888 and 3888: connection refused" in output
 
 

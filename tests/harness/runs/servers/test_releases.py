@@ -77,8 +77,8 @@ def release_of(cluster: onethrone.Cluster, host: str) -> str:
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_a_cut_of_clients_reaches_endpoints_and_spares_polls(live: onethrone.Cluster) -> None:
-    with live.fault("cut-clients", "n1"):
+def test_isolating_clients_reaches_endpoints_and_spares_polls(live: onethrone.Cluster) -> None:
+    with live.fault("isolate-clients", "n1"):
         assert (release_of(live, "n1"), release_of(live, "n2")) == ("", "release 1")
         live.kill("n1").heal()  # only a poll can show that it leads again
         live.wait_until(lambda: live.status()["n1"].role == "leader", timeout_s=DEADLINE_S)
@@ -109,19 +109,19 @@ def test_a_server_keeps_its_new_release_until_another_upgrade(live: onethrone.Cl
     assert new["runs"] != old["runs"]
 
 
-def drawn(system: str, kind: str) -> list[Fault]:
-    plan = Plan(system=system, seed=1, hosts=LAB, nemesis=NemesisPlan(kinds=(kind,)))
-    return list(run_schedule.draw(plan, system_of(plan), set(BACKENDS)).schedule.faults)
+def generated(system: str, fault_type: str) -> list[Fault]:
+    plan = Plan(system=system, seed=1, hosts=LAB, nemesis=NemesisPlan(faults=(fault_type,)))
+    return list(run_schedule.generate(plan, system_of(plan), set(BACKENDS)).schedule.faults)
 
 
-def test_a_storm_cuts_the_ports_of_its_own_system() -> None:
-    assert {fault.params["port"] for fault in drawn("etcd", "cut-port")} == {2380}
+def test_a_generated_schedule_partitions_the_ports_of_its_own_system() -> None:
+    assert {fault.params["port"] for fault in generated("etcd", "partition-port")} == {2380}
 
 
 @pytest.mark.parametrize(("system", "why"), [("onethrone", "no setting `version`"), ("etcd", "no release after etcd")])
-def test_a_storm_refuses_upgrades_without_a_next_release(system: str, why: str) -> None:
+def test_the_generator_refuses_upgrades_without_a_next_release(system: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
-        drawn(system, "upgrade")
+        generated(system, "upgrade")
 
 
 def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
@@ -134,9 +134,9 @@ def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> Non
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
 
 
-def test_the_weakest_claim_of_all_releases_holds(tmp_path: Path) -> None:
+def test_the_weakest_guarantee_of_all_releases_holds(tmp_path: Path) -> None:
     path = system_file(tmp_path)
-    path.write_text(SYSTEM + '[claims]\nconvergence = "{version}0s"\n')
+    path.write_text(SYSTEM + '[guarantees]\nconvergence = "{version}0s"\n')
     plan = Plan(system=str(path), hosts=LAB)
     old, new = (releases.system_at(plan, ensemble_of(plan), version) for version in ("1", "2"))
     assert run_schedule.run_op_value(plan, old, ensemble_of(plan))["bounds"]["convergence_s"] == pytest.approx(
@@ -145,15 +145,15 @@ def test_the_weakest_claim_of_all_releases_holds(tmp_path: Path) -> None:
     assert run_schedule.run_op_value(plan, old, ensemble_of(plan), [new])["bounds"]["convergence_s"] == pytest.approx(
         20, abs=1
     )
-    releases.check_claims(new, releases.Release(old, {}, "1"))
+    releases.check_same_guarantees(new, releases.Release(old, {}, "1"))
     with pytest.raises(UsageError, match="release 2 claims less"):
-        releases.check_claims(old, releases.Release(new, {}, "2"))
+        releases.check_same_guarantees(old, releases.Release(new, {}, "2"))
 
 
-@pytest.mark.parametrize(("port", "advice"), [(2380, ""), (2379, "cut-clients"), (2888, "they use 2380")])
+@pytest.mark.parametrize(("port", "advice"), [(2380, ""), (2379, "isolate-clients"), (2888, "they use 2380")])
 def test_a_port_that_no_peer_uses_gets_a_warning(tmp_path: Path, port: int, advice: str) -> None:
     path = tmp_path / "port.toml"
-    path.write_text(f'[[fault]]\nkind = "partition"\ntargets = "leader"\nport = {port}\nfor = "9s"')
+    path.write_text(f'[[fault]]\ntype = "partition"\ntargets = "leader"\nport = {port}\nfor = "9s"')
     warnings = list(run_schedule.weaknesses(Plan(system="etcd", hosts=LAB, nemesis=NemesisPlan(schedule=str(path)))))
     assert [advice in warning for warning in warnings] == [True] * bool(advice)
 
@@ -167,6 +167,6 @@ def test_a_server_without_clients_counts_against_the_limit(targets: str, refused
         warm_up_s=1.0,
         majority_at_s=5.0,
         full_recovery_at_s=7.0,
-        faults=(Fault("f1", "cut-clients", 1.0, 2.0, targets),),
+        faults=(Fault("f1", "isolate-clients", 1.0, 2.0, targets),),
     )
     assert bool(run_schedule.over_limits(Plan(hosts=LAB, nemesis=NemesisPlan(max_down=1)), schedule)) is refused

@@ -42,7 +42,7 @@ def spec(name: str, **depends_on: Any) -> ServerSpec:
 
 
 def schedule_that_kills(target: str, folder: Path) -> Path:
-    (path := folder / "kill.toml").write_text(f'[[fault]]\nkind = "kill"\ntargets = "{target}"\nat = 0.5\nfor = 1.5\n')
+    (path := folder / "kill.toml").write_text(f'[[fault]]\ntype = "kill"\ntargets = "{target}"\nat = 0.5\nfor = 1.5\n')
     return path
 
 
@@ -132,27 +132,27 @@ class Run:
         for host in HOSTS[1:]:
             self.report(host, "state", {"role": "FOLLOWING", "leader": 1, "epoch": 1}, ago_s)
 
-    def broken(self) -> list[str]:
+    def violated(self) -> list[str]:
         self.order.end_setup(self.recorder, self.run_op)
         self.recorder.note("controller", "info", "phase", {"phase": "calm"})
         streams = {host: {"sent": 1, "received": 1} for host in HOSTS}
         self.recorder.note("controller", "info", "end", {"streams": streams, **self.order.end_fields()})
         self.recorder.close()
-        return check(self.path).broken
+        return check(self.path).violated
 
 
-def test_servers_that_wait_long_for_a_job_are_not_accused(tmp_path: Path) -> None:
+def test_servers_that_wait_long_for_a_job_are_not_blamed(tmp_path: Path) -> None:
     run = Run(tmp_path)
     for host in HOSTS:
         run.boot(host, ago_s=60)
     run.elect(ago_s=1)
-    assert run.broken() == []
+    assert run.violated() == []
     assert run.order.end_fields()["setup_s"] >= 60
 
 
-@pytest.mark.parametrize(("exit_ago_s", "broken", "counted"), [(3.5, [], {"n2": 1}), (1.5, ["no-crash"], None)])
+@pytest.mark.parametrize(("exit_ago_s", "violated", "counted"), [(3.5, [], {"n2": 1}), (1.5, ["no-crash"], None)])
 def test_only_an_exit_before_a_server_first_joins_is_no_crash(
-    exit_ago_s: float, broken: list[str], counted: dict[str, int] | None, tmp_path: Path
+    exit_ago_s: float, violated: list[str], counted: dict[str, int] | None, tmp_path: Path
 ) -> None:
     run = Run(tmp_path)
     for host in HOSTS:
@@ -162,7 +162,7 @@ def test_only_an_exit_before_a_server_first_joins_is_no_crash(
     run.report("n2", "stopped", {"how": "exit", "code": 1, "restarts": True}, exit_ago_s)
     run.boot("n2", ago_s=1)
     run.elect(ago_s=0.5)
-    assert run.broken() == broken
+    assert run.violated() == violated
     assert run.order.end_fields().get("setup_exits") == counted
 
 

@@ -87,7 +87,7 @@ def by_host(ops: list[Op]) -> dict[Any, Any]:
     return {op.process: op.value for op in ops}
 
 
-def test_no_report_is_doubted_while_all_follow_one_leader_and_no_fault_is_in_force(watched: Watched) -> None:
+def test_no_report_is_distrusted_while_all_follow_one_leader_and_no_fault_is_in_force(watched: Watched) -> None:
     assert not any(watched.monitor.reports_to_confirm(host) for host in HOSTS)
 
 

@@ -20,7 +20,7 @@ echo "compaction done"; exec sleep 600'''
 [patterns]
 leads = 'leader is {id} in epoch (?P<epoch>\d+)'
 follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
-[claims]
+[guarantees]
 convergence = "1s"
 """
 

@@ -18,11 +18,11 @@ from tests.support.lab_runs import latest_run, onethrone
 RESULTS = Path("results")
 LOSE_LEADERS = """
 [[fault]]
-kind = "kill"
+type = "kill"
 targets = "leader"
 until = "converged"
 [[fault]]
-kind = "partition"
+type = "partition"
 targets = "leader"
 until = "converged"
 """

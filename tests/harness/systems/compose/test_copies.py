@@ -91,7 +91,7 @@ def test_a_copy_that_hides_a_mount_behind_a_variable_is_not_summed_up(tmp_path: 
 
 @pytest.mark.parametrize("system", ["compose.yaml", "thing.toml", "written.yml"])
 @pytest.mark.parametrize("flags", [(), ("--dry-run",), ("--dry-run", "--trust"), ("--dry-run", "--schedule=f.json")])
-def test_a_foreign_compose_file_is_listed_and_not_read(
+def test_an_untrusted_compose_file_is_listed_and_not_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], system: str, flags: tuple[str]
 ) -> None:
     monkeypatch.setattr(tools, "command", lambda name: pytest.fail(f"{name} was run"))

@@ -10,7 +10,7 @@ def test_each_system_is_found_in_its_own_folder_or_in_the_catalog() -> None:
     assert known >= {"etcd", "zookeeper", "nats", "consul", "nomad", "mongodb", "kraft", "vault"}
 
 
-def test_any_other_system_has_no_bounds_and_no_clients() -> None:
+def test_any_other_system_has_no_deadlines_and_no_clients() -> None:
     assumed = knowledge.inspect("patroni", {})
-    assert assumed.no_bounds
+    assert assumed.no_deadlines
     assert assumed.no_clients

@@ -18,7 +18,7 @@ from onethrone.harness.systems.images import sources
 from tests.harness.systems.compose.runs import RESULTS, elsewhere, run  # noqa: F401 - a fixture
 from tests.support import images
 from tests.support.docker_engine import Engine, docker_engine, unpacked_packages
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run
 from tests.support.sandbox import NEEDS_ROOT
 
 pytestmark = [pytest.mark.compose, NEEDS_ROOT]
@@ -83,7 +83,7 @@ def test_containers_differ_from_docker_only_as_documented(engine: Engine) -> Non
         engine.run("docker", "load", "--input", image.archive())
     engine.run(*tools.command("docker-compose"), "up", "--detach", *PROBES)
     engine.run("docker", "wait", *(f"probe-{name}-1" for name in PROBES))
-    assert_valid_unless_starved(run('[[fault]]\nkind = "kill"\ntargets = "leader"\nuntil = "converged"\n'), RESULTS)
+    assert_passed_unless_starved(run('[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'), RESULTS)
 
     differences: dict[str, list[str]] = {}
     for name in PROBES:

@@ -79,8 +79,8 @@ def test_the_patterns_of_one_trial_read_another(wording: str, tmp_path: Path) ->
 
     text, findings = proposal.system_file(first.trial, {"compose": "compose.yaml"})
     (tmp_path / "raft.toml").write_text(text)
-    claims = schema.read(tmp_path / "raft.toml").claims
-    assert claims == {"convergence": "15s"} | ({} if wording == "terse" else {"unique-leader": "always"})
+    guarantees = schema.read(tmp_path / "raft.toml").guarantees
+    assert guarantees == {"convergence": "15s"} | ({} if wording == "terse" else {"unique-leader": "always"})
     assert ("(?P<leader>" in text, findings) == (wording in CAPTURES_LEADER, ["The slowest failover took 2.5 s."]), text
     assert ("follows = " in text) == (wording in {*CAPTURES_LEADER, "labels"}), "a silent follower would be accused"
     assert text.count("\n    # peer") >= len(patterns), "a pattern comes without its lines"
@@ -120,4 +120,4 @@ def test_a_leader_that_nobody_replaces_is_named_and_no_file_is_overwritten(
         document.propose(trial, mine, [7000], {"A": "1"})
     assert Path("mine-proposed.toml").read_text() == mine.read_text()
     written = tomllib.loads(Path("mine-proposed-2.toml").read_text())
-    assert (written["title"], written["members"], written["claims"]["convergence"]) == ("Mine", NAMES, "30s")
+    assert (written["title"], written["members"], written["guarantees"]["convergence"]) == ("Mine", NAMES, "30s")

@@ -126,26 +126,26 @@ def test_of_two_clusters_the_user_chooses_even_if_one_never_comes_up(others: dic
     assert 'members = ["ea", "eb", "ec"]' in str(error.value)
 
 
-def subject(logs: dict[str, ServiceLog], file: SystemFile = FILE) -> tuple[list[str], list[str]]:
+def cluster_under_test(logs: dict[str, ServiceLog], file: SystemFile = FILE) -> tuple[list[str], list[str]]:
     tier = document.checked_tier(file, Path("compose.yaml"), logs, [], [service(name, name[0], name) for name in logs])
-    return tier.members, list(tier.deciders)
+    return tier.members, list(tier.coordinators)
 
 
-def test_a_database_is_the_subject_and_its_store_decides() -> None:
+def test_a_database_is_the_cluster_under_test_and_its_store_decides() -> None:
     logs = logs_of(**STORE, p1=patroni("p1"), p2=patroni("p2"), web1="", web2="")
-    assert subject(logs) == (["p1", "p2"], list(STORE))
-    assert subject(logs, SystemFile(members=("p2", "p1"))) == (["p2", "p1"], list(STORE))
-    assert subject(logs, SystemFile(members=tuple(STORE))) == (list(STORE), [])
+    assert cluster_under_test(logs) == (["p1", "p2"], list(STORE))
+    assert cluster_under_test(logs, SystemFile(members=("p2", "p1"))) == (["p2", "p1"], list(STORE))
+    assert cluster_under_test(logs, SystemFile(members=tuple(STORE))) == (list(STORE), [])
 
 
 def test_a_member_with_a_server_of_the_store_in_its_container_decides() -> None:
     logs = logs_of(p1=etcd("a", "a") + patroni("p1"), p2=etcd("b", "a") + patroni("p2"), witness=etcd("c", "a"))
-    assert subject(logs) == (["p1", "p2"], ["p1", "p2", "witness"])
+    assert cluster_under_test(logs) == (["p1", "p2"], ["p1", "p2", "witness"])
 
 
 def test_a_server_of_the_store_that_never_came_up_still_counts_for_its_majority() -> None:
     logs = logs_of(e1=etcd("a", "a"), e2=etcd("b", "a"), e3="", p1=patroni("p1"), p2=patroni("p2"))
-    assert subject(logs)[1] == ["e1", "e2", "e3"]
+    assert cluster_under_test(logs)[1] == ["e1", "e2", "e3"]
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_a_server_of_the_store_that_never_came_up_still_counts_for_its_majority(
 )
 def test_a_store_does_not_stand_in_for_its_database(others: dict[str, str], problem: str) -> None:
     with pytest.raises(UsageError, match=problem):
-        subject(logs_of(**STORE, **others))
+        cluster_under_test(logs_of(**STORE, **others))
 
 
 @pytest.mark.parametrize(
@@ -186,29 +186,32 @@ SENTINEL = redis("X", "sentinel") + "1:X 04 Mar 2031 10:00:00.200 # +monitor mas
 SENTINELS = dict.fromkeys(("s1", "s2", "s3"), SENTINEL)
 
 
-def test_redis_is_the_subject_wherever_its_sentinels_run() -> None:
-    assert subject(logs_of(a=redis("M"), b=redis("S"), **SENTINELS)) == (["a", "b"], list(SENTINELS))
+def test_redis_is_the_cluster_under_test_wherever_its_sentinels_run() -> None:
+    assert cluster_under_test(logs_of(a=redis("M"), b=redis("S"), **SENTINELS)) == (["a", "b"], list(SENTINELS))
     beside = logs_of(a=redis("M") + SENTINEL, b=SENTINEL + redis("S"), witness=SENTINEL)
-    assert subject(beside) == (["a", "b"], ["a", "b", "witness"])
-    assert subject(logs_of(cache=redis("M"), **STORE)) == (list(STORE), [])
+    assert cluster_under_test(beside) == (["a", "b"], ["a", "b", "witness"])
+    assert cluster_under_test(logs_of(cache=redis("M"), **STORE)) == (list(STORE), [])
 
 
 def test_sentinels_that_never_stay_up_are_quoted() -> None:
     logs = logs_of(a=redis("M"), b=redis("S"), s1="sh: /init.sh: Permission denied", idle="")
     (tier,) = recognition.tiers(logs)
-    keys = document.recognized(tier, logs, AssumedTable(no_bounds="no Sentinel"))
+    keys = document.recognized(tier, logs, AssumedTable(no_deadlines="no Sentinel"))
     with pytest.raises(UsageError) as error:
-        document.require_deciders(tier, keys, Path("compose.yaml"), logs, [])
+        document.require_coordinators(tier, keys, Path("compose.yaml"), logs, [])
     assert re.findall(r"\S+ logs: .*", str(error.value)) == ["s1 logs: sh: /init.sh: Permission denied"]
 
 
-def test_sentinels_are_never_the_subject() -> None:
+def test_sentinels_are_never_the_cluster_under_test() -> None:
     logs = logs_of(a="", b="", **SENTINELS)
     with pytest.raises(UsageError, match='add system = "redis-sentinel"'):
-        subject(logs)
+        cluster_under_test(logs)
     with pytest.raises(UsageError, match="Remove `members`"):
-        subject(logs, SystemFile(members=tuple(SENTINELS)))
-    assert subject(logs, SystemFile(members=("a", "b"), system="redis-sentinel")) == (["a", "b"], list(SENTINELS))
+        cluster_under_test(logs, SystemFile(members=tuple(SENTINELS)))
+    assert cluster_under_test(logs, SystemFile(members=("a", "b"), system="redis-sentinel")) == (
+        ["a", "b"],
+        list(SENTINELS),
+    )
 
 
 def test_a_database_that_exits_before_its_first_usual_line_is_quoted() -> None:
@@ -239,7 +242,7 @@ def test_of_two_tiers_the_chosen_one_is_tested_and_the_other_is_named() -> None:
     keys = document.recognized(tier, logs, document.inspected(tier, {"ea": "it is gone"}))
     assert (keys.system, keys.members) == ("etcd", ["ea", "eb", "ec"])
     assert 'members = ["p1", "p2", "p3", "p4"]' in keys.assumed.notes[0]
-    assert "ea could not be inspected" in keys.assumed.no_bounds
+    assert "ea could not be inspected" in keys.assumed.no_deadlines
 
     other = document.chosen_tier(SystemFile(members=("p1", "p2", "p3")), logs)
     assert other is not None

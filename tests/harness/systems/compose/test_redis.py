@@ -14,14 +14,14 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
 from tests.support import images
-from tests.support.lab_runs import doubts, latest_run, onethrone
+from tests.support.lab_runs import latest_run, onethrone, uncertain_reasons
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.compose, pytest.mark.pypi, pytest.mark.timeout(900)]
 
 RESULTS = Path("results")
-KILL = '[[fault]]\nkind = "kill"\ntargets = "leader"\nuntil = "converged"\n'
-ISOLATE = '[[fault]]\nkind = "partition"\ntargets = "leader"\nfor = "20s"\n'
+KILL = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
+ISOLATE = '[[fault]]\ntype = "partition"\ntargets = "leader"\nfor = "20s"\n'
 HAPROXY = """defaults
   mode tcp
   timeout connect 1s
@@ -58,7 +58,7 @@ def write_example(old: str = "", new: str = "") -> None:
     Path(".env").write_text(f"REDIS_IMAGE={images.redis().archive()}")
 
 
-def judge(schedule: str, *options: str) -> Verdict:
+def run_and_check(schedule: str, *options: str) -> Verdict:
     Path("schedule.toml").write_text(schedule)
     result = onethrone("run", "--system", "compose.yaml", "--schedule", "schedule.toml", *options, timeout_s=800)
     assert result.returncode in (0, 1, 2), result.stderr
@@ -67,7 +67,7 @@ def judge(schedule: str, *options: str) -> Verdict:
 
 def assert_fails_over(verdict: Verdict, via: str) -> dict[str, Any]:
     """The application's client wrote before and after the failover.  Returns the run's table `replication`."""
-    assert (verdict.violations, doubts(verdict)) == ([], [])
+    assert (verdict.violations, uncertain_reasons(verdict)) == ([], [])
     ops = list(read(latest_run(RESULTS)))
     fault = next(op for op in ops if op.process == "nemesis" and op.type == "ok")
     assert {(op.via, op.time > fault.time + 10**9) for op in ops if op.via and op.type == "ok"} == {
@@ -77,14 +77,14 @@ def assert_fails_over(verdict: Verdict, via: str) -> dict[str, Any]:
     return dict(ops[0].value["replication"])
 
 
-def test_a_quorum_that_the_sentinels_cannot_reach_is_invalid() -> None:
+def test_a_quorum_that_the_sentinels_cannot_reach_fails() -> None:
     write_example("6379 2", "6379 4")
-    assert judge(KILL).broken == ["convergence"]
+    assert run_and_check(KILL).violated == ["convergence"]
 
 
 def test_min_replicas_to_write_limits_the_window_of_lost_writes() -> None:
     write_example()
-    unlimited, limited = (judge(ISOLATE, "--set", f"MIN_REPLICAS={count}").failover_cost for count in (0, 1))
+    unlimited, limited = (run_and_check(ISOLATE, "--set", f"MIN_REPLICAS={count}").failover_cost for count in (0, 1))
     assert unlimited is not None
     assert limited is not None
     assert 0 < limited.window_s < 10 < unlimited.window_s
@@ -110,7 +110,7 @@ def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
             "proxy": {"image": str(proxy.archive()), "command": "/usr/sbin/haproxy -db -f /haproxy.cfg"},
         }
     )
-    assert assert_fails_over(judge(KILL), "proxy:5001")["deciders"] == ["watch-1", "watch-2", "watch-3"]
+    assert assert_fails_over(run_and_check(KILL), "proxy:5001")["deciders"] == ["watch-1", "watch-2", "watch-3"]
     assert 69 <= next(iter(read(latest_run(RESULTS)))).value["bounds"]["convergence_s"] < 70
 
 
@@ -126,5 +126,5 @@ def test_valkey_with_a_sentinel_beside_each_server_and_users_on_its_command_line
             --primaryuser admin --primaryauth open-4-z """
     flags = {"a": "", "b": "--replicaof a 6379 --replica-priority 0", "c": "--replicaof a 6379"}
     write({name: {"image": image, "command": ["sh", "-c", script + own]} for name, own in flags.items()})
-    replication = assert_fails_over(judge(KILL), "Sentinel")
+    replication = assert_fails_over(run_and_check(KILL), "Sentinel")
     assert (replication["deciders"], replication["ineligible"]) == (["a", "b", "c"], ["b"])

@@ -23,13 +23,13 @@ from tests.harness.systems.compose.runs import (
 )
 from tests.support import conda_images, images
 from tests.support.images import Registry
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run
 
 __all__ = ["elsewhere", "served"]
 pytestmark = [pytest.mark.lab, pytest.mark.compose, pytest.mark.pypi, pytest.mark.timeout(1500)]
 
 SECRET = "Zq8vX2mK7pLw4"
-KILL_LEADER = '[[fault]]\nkind = "kill"\ntargets = "leader"\nuntil = "converged"\n'
+KILL_LEADER = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 
 
 @pytest.fixture(autouse=True)
@@ -37,10 +37,10 @@ def secret(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DB_PASSWORD", SECRET)
 
 
-def assert_valid_with_clients(schedule: str = LOSE_LEADERS, system: str = "compose.yaml") -> str:
+def assert_passed_with_clients(schedule: str = LOSE_LEADERS, system: str = "compose.yaml") -> str:
     """Returns what the run logged."""
     result = run(schedule, system)
-    assert_valid_unless_starved(result, RESULTS)
+    assert_passed_unless_starved(result, RESULTS)
     assert acknowledged() > 0, result.stderr
     assert "convergence" not in run_op().get("unjudged", ()), result.stderr
     assert [path for path in RESULTS.rglob("*") if path.is_file() and SECRET.encode() in path.read_bytes()] == []
@@ -66,30 +66,30 @@ def replica_set(served: Registry, *extras: dict[str, Any], has_password: bool = 
     write(services)
 
 
-def test_mongodb_that_nobody_can_take_over_is_invalid(served: Registry) -> None:
+def test_mongodb_that_nobody_can_take_over_fails(served: Registry) -> None:
     replica_set(served, {}, {"priority": 0}, {"priority": 0})
     result = run(KILL_LEADER)
     assert (result.returncode, "doc2:27102 has priority 0" in result.stderr) == (1, True), result.stderr
-    assert "convergence" in check(latest_run(RESULTS)).broken
+    assert "convergence" in check(latest_run(RESULTS)).violated
 
 
 def test_mongodb_with_a_password_and_a_member_without_a_vote(served: Registry) -> None:
     replica_set(served, {}, {}, {}, {"votes": 0, "priority": 0}, has_password=True)
-    assert_valid_with_clients()
+    assert_passed_with_clients()
     assert members() == ["doc1", "doc2", "doc3"]
     assert 54 <= run_op()["bounds"]["convergence_s"] < 57
 
 
 def test_mongodb_with_an_arbiter(served: Registry) -> None:
     replica_set(served, {}, {}, {"arbiterOnly": True})
-    assert_valid_with_clients()
+    assert_passed_with_clients()
     assert (len(run_op()["without_data"]), "durability" in run_op()["unjudged"]) == (1, True)
 
 
 def test_mongodb_that_is_formed_by_hand(served: Registry) -> None:
     member = {"image": served.push(conda_images.mongo()), "command": "mongod --replSet set --bind_ip_all"}
     write(dict.fromkeys(("main", "copy1", "copy2"), member) | {"alone": member | {"command": "mongod"}})
-    assert "nothing in the file makes them a cluster" in assert_valid_with_clients(KILL_LEADER)
+    assert "nothing in the file makes them a cluster" in assert_passed_with_clients(KILL_LEADER)
     assert members() == ["copy1", "copy2", "main"]
 
 
@@ -115,7 +115,7 @@ def test_vault_is_initialized_and_unsealed(served: Registry, retry_join: bool) -
 
     image = served.push(conda_images.vault())
     write({name: service(name) for name in ("safe1", "safe2", "safe3")})
-    assert "nothing in the file makes them a cluster" in assert_valid_with_clients()
+    assert "nothing in the file makes them a cluster" in assert_passed_with_clients()
     assert run_op()["bounds"]["convergence_s"] == 30
 
 
@@ -133,7 +133,7 @@ def test_consul_with_a_token_on_other_ports(served: Registry) -> None:
         "environment": {"CONSUL_LOCAL_CONFIG": json.dumps(config)},
     }
     write({f"mesh{n}": server for n in (1, 2, 3)})
-    assert_valid_with_clients()
+    assert_passed_with_clients()
     assert 30 <= run_op()["bounds"]["convergence_s"] < 31
 
 
@@ -148,7 +148,7 @@ def test_nomad_on_other_ports(served: Registry) -> None:
     variables = {"NOMAD_LOCAL_CONFIG": json.dumps(config)}
     server = {"image": served.push(conda_images.nomad()), "command": "agent", "environment": variables}
     write({f"jobs{n}": server for n in (1, 2, 3)})
-    assert_valid_with_clients()
+    assert_passed_with_clients()
 
 
 def test_etcd_with_a_password_of_root(served: Registry) -> None:
@@ -159,7 +159,7 @@ def test_etcd_with_a_password_of_root(served: Registry) -> None:
     script = "export ETCDCTL_ENDPOINTS=kv1:3379; etcdctl user add root:${DB_PASSWORD}; etcdctl auth enable"
     lock = {"image": image, "restart": "on-failure", "command": ["sh", "-c", script]}
     write({name: {"image": image, "command": f"etcd {flags} {own.format(name)}"} for name in names} | {"lock": lock})
-    assert_valid_with_clients()
+    assert_passed_with_clients()
     logs = [path.read_text() for path in latest_run(RESULTS).rglob("service.log")]
     assert "Authentication Enabled" in "".join(logs)
 
@@ -186,8 +186,8 @@ settings.wait_s = 1
 files."settings.py" = { from = "settings.py" }
 in_force.command = "python3 settings.py"
 poll = { command = "hostname", leads = '^b', follows = '^[ac]', every_s = 1 }
-claims.convergence = "{3 * wait_s}s"
+guarantees.convergence = "{3 * wait_s}s"
 """)
-    result = run('[[fault]]\nkind = "pause"\ntargets = "a"\nfor = "1s"\n', "toy.toml")
+    result = run('[[fault]]\ntype = "pause"\ntargets = "a"\nfor = "1s"\n', "toy.toml")
     assert RESULTS.exists(), result.stderr
     assert run_op()["bounds"]["convergence_s"] == 22

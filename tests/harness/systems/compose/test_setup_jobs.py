@@ -14,7 +14,7 @@ from tests.support import images
 from tests.support.sandbox import NEEDS_ROOT
 
 SCRIPTS = [Volume(target="/scripts", files={".": File(stat.S_IFDIR), "rs.sh": File(stat.S_IFREG, b"rs.initiate()")})]
-KILL_LEADER = '[[fault]]\nkind = "kill"\ntargets = "leader"\nuntil = "converged"\n'
+KILL_LEADER = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 
 
 def service(name: str, image: str, command: str = "", volumes: Any = (), **fields: Any) -> Service:

@@ -14,14 +14,14 @@ from onethrone.harness.cli.commands import main
 from tests.harness.systems.compose.runs import RESULTS, elsewhere, members, run, run_op, served, write
 from tests.support import images
 from tests.support.images import Registry
-from tests.support.lab_runs import assert_valid_unless_starved, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, onethrone
 
 __all__ = ["elsewhere", "served"]
 
 NAMES = ("db1", "db2", "db3")
 MISSING_IMAGE = "/nowhere/patroni.tar"
 """A command that gets as far as the boot fails on this image."""
-KILL_ONE = 'fault = [{ kind = "kill", targets = "db2", for = "1s" }]'
+KILL_ONE = 'fault = [{ type = "kill", targets = "db2", for = "1s" }]'
 
 
 def three(image: str, script: str, **keys: Any) -> dict[str, Any]:
@@ -33,8 +33,8 @@ def three(image: str, script: str, **keys: Any) -> dict[str, Any]:
     ("words", "problem"),
     [
         ("run --time-limit 10", "10 s is too short"),
-        ("run --kinds kil", "there is no 'kil'"),
-        ("run --kinds upgrade", "upgrade: "),
+        ("run --faults kil", "there is no 'kil'"),
+        ("run --faults upgrade", "upgrade: "),
         ("run --speedup 2", "speedup"),
         ("run --hosts lab:5", "has 3 members"),
         ("run --plan nothing.toml", "there is no such plan"),
@@ -45,7 +45,7 @@ def three(image: str, script: str, **keys: Any) -> dict[str, Any]:
         ("campaign --time-limit 10", "10 s is too short"),
         ("campaign --for 10s", "too short for a single run"),
         ("run --time-limit 60", "with the default timeouts of patroni, 60 s is too short"),
-        ("run --time-limit 20 --hosts lab:2 --latency 2s --kinds step-down --never db3", MISSING_IMAGE),
+        ("run --time-limit 20 --hosts lab:2 --latency 2s --faults step-down --never db3", MISSING_IMAGE),
     ],
 )
 def test_only_impossible_options_are_refused_before_the_boot(
@@ -95,7 +95,7 @@ def silent_etcd(served: Registry, silent_s: int, **keys: Any) -> dict[str, Any]:
 @pytest.mark.timeout(900)
 def test_servers_that_boot_in_silence_are_recognized(served: Registry) -> None:
     write(silent_etcd(served, 35, environment={"NOT_REMEMBERED": str(time.time())}))
-    assert_valid_unless_starved(run(KILL_ONE), RESULTS)
+    assert_passed_unless_starved(run(KILL_ONE), RESULTS)
     assert members() == list(NAMES)
 
 
@@ -113,7 +113,7 @@ def test_a_health_check_allows_a_slow_boot_and_a_slow_restart(served: Registry) 
         detect_s = 1
         patterns.leads = 'leader is {host} in epoch (?P<epoch>\d+)'
         patterns.follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
-        claims.convergence = "3s"
+        guarantees.convergence = "3s"
     """)
-    assert_valid_unless_starved(run(KILL_ONE, "toy.toml"), RESULTS)
+    assert_passed_unless_starved(run(KILL_ONE, "toy.toml"), RESULTS)
     assert run_op()["bounds"]["restart_s"] == 100

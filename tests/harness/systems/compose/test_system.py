@@ -45,8 +45,8 @@ def profile(path: Path) -> Profile:
     return registry.create(str(path), None, Ensemble({f"n{n}": Node(f"n{n}", n) for n in (1, 2, 3, 4)})).profile()
 
 
-def judged(path: Path) -> dict[str, float]:
-    return {claim.promise: claim.bound_s for claim in profile(path).claims if claim.kind != "reported"}
+def checked(path: Path) -> dict[str, float]:
+    return {spec.guarantee: spec.deadline_s for spec in profile(path).guarantees if spec.kind != "reported"}
 
 
 def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, capsys: Capture) -> None:
@@ -58,11 +58,14 @@ def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, 
 def test_a_dry_run_allows_for_a_store_until_a_first_boot_has_found_none(
     compose: Path, tmp_path: Path, capsys: Capture
 ) -> None:
-    (cut := tmp_path / "cut.toml").write_text(
-        'fault = [{ kind = "partition", shape = "from-store", targets = "leader" }]'
+    (partition := tmp_path / "cut.toml").write_text(
+        'fault = [{ type = "partition", shape = "from-store", targets = "leader" }]'
     )
     systems = (compose, system_file(compose, tmp_path, ETCD))
-    assert [command(capsys, "run", "--system", one, "--schedule", cut, "--dry-run")[0] for one in systems] == [0, 254]
+    assert [command(capsys, "run", "--system", one, "--schedule", partition, "--dry-run")[0] for one in systems] == [
+        0,
+        254,
+    ]
 
 
 SERVER = {"build": "./server", "command": "python3 -u server.py"}
@@ -120,7 +123,7 @@ def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
 def test_hosts_have_the_names_of_their_services_and_positions_still_work(tmp_path: Path) -> None:
     services = {name: {"image": "db"} for name in ("Db_1", "controller", "leader")} | {"ui": {"image": "ui"}}
     (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
-    faults = [{"kind": "pause", "targets": target, "for": 1} for target in ("n1", "controller", "leader")]
+    faults = [{"type": "pause", "targets": target, "for": 1} for target in ("n1", "controller", "leader")]
     with ExitStack() as resources:
         options: Options = {"system": tmp_path / "compose.yaml", "schedule": faults}
         plan, _ = plan_of(options, resources, dry_run=True)
@@ -132,7 +135,7 @@ def test_hosts_have_the_names_of_their_services_and_positions_still_work(tmp_pat
 
 
 def test_a_wrong_target_is_shown_the_members(tmp_path: Path) -> None:
-    (tmp_path / "kill.toml").write_text('fault = [{ kind = "kill", targets = "bd" }]')
+    (tmp_path / "kill.toml").write_text('fault = [{ type = "kill", targets = "bd" }]')
     with pytest.raises(UsageError, match=r"may also be a name: db$"):
         written_schedule.load(tmp_path / "kill.toml", services={"shop-db": "n1", "db": "n1"})
 
@@ -152,41 +155,43 @@ def test_init_writes_a_file_that_loads(compose: Path, tmp_path: Path, capsys: Ca
     assert [service.startup.name for service in profile(tmp_path / "mine.toml").services] == ["ui"]
 
 
-def test_one_bound_is_replaced_and_the_rest_stays(compose: Path, tmp_path: Path) -> None:
-    path = system_file(compose, tmp_path, ETCD + '[claims]\nconvergence = "12s"\n')
-    assert judged(path).items() >= {"convergence": 12, "stepping-down": 7, "linearizable-reads": 0}.items()
+def test_one_deadline_is_replaced_and_the_rest_stays(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, ETCD + '[guarantees]\nconvergence = "12s"\n')
+    assert checked(path).items() >= {"convergence": 12, "stepping-down": 7, "linearizable-reads": 0}.items()
     assert profile(path).clients is not None
 
 
-def test_without_timeouts_nothing_about_time_is_judged(compose: Path, tmp_path: Path) -> None:
-    path = system_file(compose, tmp_path, 'system = "kraft"\nassumed = { no_bounds = "why", no_clients = "none" }\n')
-    assert judged(path).keys() == {"unique-leader", "no-crash"}
+def test_without_timeouts_nothing_about_time_is_checked(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, 'system = "kraft"\nassumed = { no_deadlines = "why", no_clients = "none" }\n')
+    assert checked(path).keys() == {"unique-leader", "no-crash"}
     assert "writes are not tested: none" in profile(path).assumptions
 
 
 def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Path) -> None:
     path = system_file(compose, tmp_path, 'system = "nomad"\nassumed.settings.raft_multiplier = 4\n')
-    assert (judged(path)["convergence"], profile(path).default_port) == (50.5, 4646)
+    assert (checked(path)["convergence"], profile(path).default_port) == (50.5, 4646)
 
 
 @pytest.mark.parametrize(
-    ("claim", "source"), [("", "from the servers' timeouts"), ('claims.convergence = "9s"', "as its file claims")]
+    ("entry", "source"), [("", "from the servers' timeouts"), ('guarantees.convergence = "9s"', "as its file claims")]
 )
-def test_a_bound_is_the_users_only_if_they_claimed_it(compose: Path, tmp_path: Path, claim: str, source: str) -> None:
-    path = system_file(compose, tmp_path, f'system = "nomad"\nassumed.settings.raft_multiplier = 4\n{claim}')
+def test_a_deadline_is_the_users_only_if_they_declared_it(
+    compose: Path, tmp_path: Path, entry: str, source: str
+) -> None:
+    path = system_file(compose, tmp_path, f'system = "nomad"\nassumed.settings.raft_multiplier = 4\n{entry}')
     assert f"({source}, " in next(line for line in profile(path).assumptions if "bound of convergence" in line)
 
 
-def test_kraft_has_a_bound_and_no_clients(compose: Path, tmp_path: Path) -> None:
+def test_kraft_has_a_deadline_and_no_clients(compose: Path, tmp_path: Path) -> None:
     path = system_file(compose, tmp_path, 'system = "kraft"\nassumed.settings.fetch_timeout_ms = 9000\n')
-    assert (judged(path)["convergence"], profile(path).clients) == (65, None)
+    assert (checked(path)["convergence"], profile(path).clients) == (65, None)
 
 
 def test_a_server_that_would_stay_down_is_not_killed(compose: Path, tmp_path: Path) -> None:
     path = system_file(compose, tmp_path, 'system = "vault"\nassumed = { no_restart = "sealed", no_clients = "no" }\n')
     server = registry.create(str(path), None, Ensemble({f"n{n}": Node(f"n{n}", n) for n in (1, 2, 3, 4)})).server("n1")
     assert (server.unsupported_faults["kill"], "pause" in server.unsupported_faults) == ("sealed", False)
-    assert ("durability" in judged(path), server.init) == (False, None)
+    assert ("durability" in checked(path), server.init) == (False, None)
 
 
 def test_no_container_can_replace_a_script_of_the_catalog(compose: Path, tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ leads = 'leads in term (?P<epoch>\d+)'
 follows = 'follows (?P<leader>\w+) in term (?P<epoch>\d+)'
 no_leader = 'has no leader'
 error = 'ERROR'
-[claims]
+[guarantees]
 unique-leader = "always"
 convergence = "60s"
 """
@@ -151,7 +151,7 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     (tmp_path / "mine/compose.override.yaml").write_text("services: {a: {volumes: ['./data:/data']}}")
     (tmp_path / "mine/client.conf").write_text(f"login {SECRET}-two")
     system.write_text(f'{SYSTEM}[files]\n"client.conf" = {{ from = "client.conf" }}')
-    faults = schedule({"kind": "kill", "targets": "n3", "for_s": 0.5})
+    faults = schedule({"type": "kill", "targets": "n3", "for_s": 0.5})
     output = succeeds("run", "--system", system, "--schedule", faults, codes=(0, 2))
     assert "`mem_limit` of a, b, c and helper is ignored" in output
     run = latest_run(tmp_path / "results")
@@ -170,19 +170,19 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     assert f"does not include {tmp_path}/mine/client.conf" in output
     assert not files_with(SECRET, tmp_path / "sent.zip")
     assert "thing.files/compose.yaml" in files_with("/app:nightly", tmp_path / "sent.zip")
-    foreign = shutil.copytree(run, tmp_path / "foreign")
-    assert "--password=" in succeeds("run", "--plan", foreign / "plan.toml", "--dry-run")
+    untrusted = shutil.copytree(run, tmp_path / "foreign")
+    assert "--password=" in succeeds("run", "--plan", untrusted / "plan.toml", "--dry-run")
 
 
 @pytest.mark.compose
 @pytest.mark.timeout(3600)
-def test_pysyncobj_in_an_image_is_invalid_and_is_shrunk_packed_and_run_again(
+def test_pysyncobj_in_an_image_fails_and_is_shrunk_packed_and_run_again(
     tmp_path: Path, registry: images.Registry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Release 0.3.14 forgets its term when it restarts, so term 1 gets a second leader."""
     registry.push(images.python(), "app:nightly")
     system = project(tmp_path / "mine", registry, PYSYNCOBJ, monkeypatch)
-    faults = schedule({"kind": "pause", "targets": "n3", "for_s": 1}, {"kind": "kill", "targets": "all", "for_s": 1})
+    faults = schedule({"type": "pause", "targets": "n3", "for_s": 1}, {"type": "kill", "targets": "all", "for_s": 1})
     succeeds("run", "--system", system, "--schedule", faults, codes=(1,))
     run = latest_run(tmp_path / "results")
 
@@ -200,7 +200,7 @@ def test_pysyncobj_in_an_image_is_invalid_and_is_shrunk_packed_and_run_again(
         monkeypatch.setenv(name, f"{SECRET}-of-the-receiver")
     succeeds("run", "--schedule", "sent.zip", "--trust", codes=(1,))
     again = latest_run(tmp_path / "results")
-    assert "unique-leader" in {violation.promise for violation in check(again).violations}
+    assert "unique-leader" in {violation.guarantee for violation in check(again).violations}
     assert len(json.loads((again / "schedule.json").read_text())["faults"]) == 1
 
     registry.push(images.python(), "app:nightly")  # the test follows the tag, so that it can see a fix

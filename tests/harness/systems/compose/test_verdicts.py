@@ -29,7 +29,7 @@ from tests.harness.systems.compose.runs import (
 )
 from tests.support import conda_images, images
 from tests.support.images import Registry
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT
 
 __all__ = ["elsewhere", "served"]
@@ -37,7 +37,7 @@ __all__ = ["elsewhere", "served"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 
 EXAMPLES = ROOT / "examples/compose"
-KILL_ALL = '[[fault]]\nkind = "kill"\ntargets = "all"\nat = "2s"\nfor = "1s"\n'
+KILL_ALL = '[[fault]]\ntype = "kill"\ntargets = "all"\nat = "2s"\nfor = "1s"\n'
 
 
 def example(system: str, served: Registry, *, in_memory: str = "") -> None:
@@ -51,10 +51,10 @@ def example(system: str, served: Registry, *, in_memory: str = "") -> None:
 
 
 @pytest.mark.containers
-def test_etcd_is_recognized_and_valid(served: Registry) -> None:
+def test_etcd_is_recognized_and_passes(served: Registry) -> None:
     example("etcd", served)
-    result = run(LOSE_LEADERS.replace('"leader"', '"etcd2"', 1) + '[[fault]]\nkind = "step-down"\ntargets = "leader"\n')
-    assert_valid_unless_starved(result, RESULTS)
+    result = run(LOSE_LEADERS.replace('"leader"', '"etcd2"', 1) + '[[fault]]\ntype = "step-down"\ntargets = "leader"\n')
+    assert_passed_unless_starved(result, RESULTS)
     assert "the members are etcd1, etcd2 and etcd3" in result.stderr
     assert "kill of etcd2" in result.stderr
     assert run_op()["bounds"]["convergence_s"] == 9.0, "from ETCD_ELECTION_TIMEOUT"
@@ -64,20 +64,20 @@ def test_etcd_is_recognized_and_valid(served: Registry) -> None:
 
 
 @pytest.mark.compose
-def test_zookeeper_is_recognized_and_valid(served: Registry) -> None:
+def test_zookeeper_is_recognized_and_passes(served: Registry) -> None:
     example("zookeeper", served)
-    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert_passed_unless_starved(run(LOSE_LEADERS), RESULTS)
     assert (members(), run_op()["bounds"]["convergence_s"]) == (["zoo1", "zoo2", "zoo3"], 20.0)
     assert acknowledged() > 0
 
 
 @pytest.mark.compose
 @pytest.mark.parametrize(("system", "folders"), [("etcd", "/data"), ("zookeeper", "/data, /datalog")])
-def test_data_in_memory_is_invalid(served: Registry, system: str, folders: str) -> None:
+def test_data_in_memory_fails(served: Registry, system: str, folders: str) -> None:
     example(system, served, in_memory=folders)
     result = run(KILL_ALL)
     assert result.returncode == 1, result.stdout + result.stderr
-    assert "durability" in check(latest_run(RESULTS)).broken
+    assert "durability" in check(latest_run(RESULTS)).violated
 
 
 def etcd_behind_shells(served: Registry, *scripts: str) -> None:
@@ -114,16 +114,16 @@ def test_members_get_their_static_addresses_and_faults_reach_those(served: Regis
     }
     networks = {"default": {"ipam": {"config": [{"subnet": "172.28.0.0/16"}]}}}
     Path("compose.yaml").write_text(json.dumps({"services": services, "networks": networks}))
-    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert_passed_unless_starved(run(LOSE_LEADERS), RESULTS)
     assert acknowledged() > 0
-    refused = run('[[fault]]\nkind = "new-address"\ntargets = "leader"\nfor = "1s"\n')
+    refused = run('[[fault]]\ntype = "new-address"\ntargets = "leader"\nfor = "1s"\n')
     assert (refused.returncode, "static addresses" in refused.stderr) == (254, True), refused.stderr
 
 
 @pytest.mark.compose
 def test_a_member_that_is_slow_to_start_is_a_member(served: Registry) -> None:
     etcd_behind_shells(served, *["etcd; exit $$?"] * 4, "test -e /data || sleep 30; exec etcd")
-    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert_passed_unless_starved(run(LOSE_LEADERS), RESULTS)
     assert members() == ["db1", "db2", "db3", "db4", "db5"]
 
 
@@ -142,19 +142,19 @@ def test_a_member_is_replaced_on_its_own_host_if_a_system_file_has_the_commands(
     joins = "etcdctl --endpoints db1:2379 member list && export ETCD_INITIAL_CLUSTER_STATE=existing; exec etcd"
     etcd_behind_shells(served, "exec etcd", "exec etcd", joins)
     Path("db.toml").write_text(MEMBERSHIP)
-    schedule = 'fault = [{ kind = "replace-member", targets = "n3", onto = "same" }]'
+    schedule = 'fault = [{ type = "replace-member", targets = "n3", onto = "same" }]'
     assert "does not say how its members change" in run(schedule).stderr
     assert "no service for a server that joins" in run(schedule.replace("same", "spare"), "db.toml").stderr
-    assert_valid_unless_starved(run(schedule, "db.toml"), RESULTS)
+    assert_passed_unless_starved(run(schedule, "db.toml"), RESULTS)
     assert [op.type for op in read(latest_run(RESULTS)) if op.f == "reconfigure"] == ["invoke", "ok"] * 2
 
 
 @pytest.mark.compose
 def test_a_loop_in_the_entrypoint_hides_no_crash(served: Registry) -> None:
     etcd_behind_shells(served, "exec etcd", "exec etcd", "etcd & sleep 20; kill -9 $$!; wait; etcd")
-    result = run('[[fault]]\nkind = "kill"\ntargets = "db1"\nat = "25s"\nfor = "1s"\n')
+    result = run('[[fault]]\ntype = "kill"\ntargets = "db1"\nat = "25s"\nfor = "1s"\n')
     assert result.returncode == 2, result.stdout + result.stderr
-    assert ("no-crash", "crashed") in [(one.promise, one.code) for one in check(latest_run(RESULTS)).unknown]
+    assert ("no-crash", "crashed") in [(one.guarantee, one.code) for one in check(latest_run(RESULTS)).inconclusive]
 
 
 @pytest.mark.compose
@@ -171,7 +171,7 @@ def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> No
     assert (refused.returncode, 'members = ["ash", "birch", "cedar"]' in refused.stderr) == (254, True), refused.stderr
     Path("trees.toml").write_text('compose = "compose.yaml"\nmembers = ["ash", "birch", "cedar"]')
     result = run(LOSE_LEADERS, "trees.toml")
-    assert_valid_unless_starved(result, RESULTS)
+    assert_passed_unless_starved(result, RESULTS)
     assert members() == ["ash", "birch", "cedar"]
     assert "alder only observes" in result.stderr
     assert 'members = ["bus1", "bus2", "bus3"]' in result.stderr
@@ -179,12 +179,12 @@ def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> No
 
 
 @pytest.mark.compose
-def test_nats_is_recognized_and_valid(served: Registry) -> None:
+def test_nats_is_recognized_and_passes(served: Registry) -> None:
     """Except that Debian's release may accept two concurrent compare-and-sets (nats-io/nats-server#4320)."""
     write(nats(served))
     result = run(LOSE_LEADERS)
-    if check(latest_run(RESULTS)).broken != ["linearizable"]:
-        assert_valid_unless_starved(result, RESULTS)
+    if check(latest_run(RESULTS)).violated != ["linearizable"]:
+        assert_passed_unless_starved(result, RESULTS)
     assert "unique-leader" in run_op()["unjudged"], "its default log has no terms"
     assert acknowledged() > 0
 
@@ -196,7 +196,7 @@ def test_consul_gets_the_poll_and_the_clients_of_the_catalog(served: Registry) -
     agent = ["agent", "-client=0.0.0.0", "-hcl=disable_update_check=true", "-retry-join=mesh1"]
     server = [*agent, "-retry-interval=1s", "-server", "-bootstrap-expect=3", "-hcl=performance{raft_multiplier=2}"]
     write({f"mesh{n}": {"image": image, "command": server if n < 4 else agent} for n in (1, 2, 3, 4)})
-    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert_passed_unless_starved(run(LOSE_LEADERS), RESULTS)
     assert members() == ["mesh1", "mesh2", "mesh3"]
     assert 30 <= run_op()["bounds"]["convergence_s"] < 31
     assert acknowledged() > 0
@@ -215,7 +215,7 @@ init = "python3 initiate.py initiate 3 doc1:27017 doc2:27017 doc3:27017"
 files."initiate.py" = { from = "initiate.py" }
 programs.pymongo = { pypi = "pymongo", version = "4.10.1" }
 """)
-    assert_valid_unless_starved(run(LOSE_LEADERS, "docs.toml"), RESULTS)
+    assert_passed_unless_starved(run(LOSE_LEADERS, "docs.toml"), RESULTS)
     assert 54 <= run_op()["bounds"]["convergence_s"] < 57
     assert acknowledged() > 0
 
@@ -237,7 +237,7 @@ command = 'echo "$(hostname) serves $BOSS"'
 leads = '^b serves b'
 follows = '^[ac] serves (?P<leader>b)'
 """)
-    result = run('[[fault]]\nkind = "pause"\ntargets = "a"\n', "toy.toml")
+    result = run('[[fault]]\ntype = "pause"\ntargets = "a"\n', "toy.toml")
     assert "b leads" in result.stderr, result.stderr
     assert "writes are not tested" in result.stderr
     assert "booting the services" not in result.stderr
@@ -273,16 +273,16 @@ def own_raft(served: Registry, wording: str, **environment: str) -> Any:
 
 
 @pytest.mark.compose
-def test_a_sound_raft_is_valid_with_the_file_that_is_proposed_for_it(served: Registry) -> None:
-    assert_valid_unless_starved(run(LOSE_LEADERS, own_raft(served, "json")), RESULTS)
+def test_a_sound_raft_passes_with_the_file_that_is_proposed_for_it(served: Registry) -> None:
+    assert_passed_unless_starved(run(LOSE_LEADERS, own_raft(served, "json")), RESULTS)
     assert members() == ["peer1", "peer2", "peer3"]
 
 
 @pytest.mark.compose
-def test_a_raft_that_forgets_its_term_is_invalid_with_that_file(served: Registry) -> None:
-    restart = '[[fault]]\nkind = "kill"\ntargets = "all"\nfor = "1s"\n'
+def test_a_raft_that_forgets_its_term_fails_with_that_file(served: Registry) -> None:
+    restart = '[[fault]]\ntype = "kill"\ntargets = "all"\nfor = "1s"\n'
     result = run(restart * 6, own_raft(served, "plain", AMNESIA="1"))
-    assert "unique-leader" in check(latest_run(RESULTS)).broken, result.stdout
+    assert "unique-leader" in check(latest_run(RESULTS)).violated, result.stdout
 
 
 @pytest.mark.compose
@@ -296,7 +296,7 @@ def test_failover_compares_two_values_of_a_variable(served: Registry) -> None:
 
 
 @pytest.mark.compose
-def test_etcd_is_not_valid_while_its_users_never_stay_up(served: Registry) -> None:
+def test_etcd_does_not_pass_while_its_users_never_stay_up(served: Registry) -> None:
     example("etcd", served)
     user = {"image": served.push(images.busybox()), "command": "true", "restart": "always", "depends_on": ["etcd1"]}
     Path("compose.override.yaml").write_text(json.dumps({"services": {"pg1": user, "pg2": user}}))

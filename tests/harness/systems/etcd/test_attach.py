@@ -90,6 +90,6 @@ def test_a_follower_keeps_its_leader_in_a_new_term_although_the_log_never_named_
         (server("n2", backlog=lambda: ["GET /index.html 200"]), "not understood, for example: GET /index.html"),
     ],
 )
-def test_a_cluster_that_cannot_be_judged_is_refused(changed: RunningServer, problem: str) -> None:
+def test_a_cluster_that_cannot_be_checked_is_refused(changed: RunningServer, problem: str) -> None:
     with pytest.raises(UsageError, match=problem):
         configured(cluster(n2=changed))

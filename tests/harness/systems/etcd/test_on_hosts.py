@@ -13,7 +13,7 @@ import pytest
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
 from tests.harness.importer import truth
-from tests.support.lab_runs import doubts
+from tests.support.lab_runs import uncertain_reasons
 
 PLAN = """
 name = "etcd"
@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(500)]
 
 
 @pytest.fixture(scope="module")
-def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+def checked_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """A run of 40 s, and what `--json` says of it."""
     folder = tmp_path_factory.mktemp("etcd")
     (folder / "plan.toml").write_text(PLAN)
@@ -42,27 +42,27 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def ops(judged: dict[str, Any]) -> list[Op]:
-    return list(read(Path(judged["run"])))
+def ops(checked_run: dict[str, Any]) -> list[Op]:
+    return list(read(Path(checked_run["run"])))
 
 
-def test_etcd_is_not_accused(judged: dict[str, Any]) -> None:
+def test_etcd_is_not_blamed(checked_run: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
-    assert judged["valid"] is not False
-    assert not doubts(check(Path(judged["run"])))
+    assert checked_run["valid"] is not False
+    assert not uncertain_reasons(check(Path(checked_run["run"])))
 
 
-def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
-    assert sum(judged["counts"]["faults_verified"].values()) >= 6
+def test_it_was_put_to_the_test(checked_run: dict[str, Any], ops: list[Op]) -> None:
+    assert sum(checked_run["counts"]["faults_verified"].values()) >= 6
     assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 2
     assert len([op for op in ops if isinstance(op.process, int) and op.f == "create" and op.type == "ok"]) >= 20
     assert not [op for op in ops if op.f == "unreadable"]
 
 
-def test_it_took_the_low_thresholds(judged: dict[str, Any]) -> None:
+def test_it_took_the_low_thresholds(checked_run: dict[str, Any]) -> None:
     """Old releases take the second one by an undocumented key, and ignore a key that they do not know."""
-    assert judged["low_thresholds"] == {"snapshot_count": 50, "snapshot_catchup_entries": 10}
-    log = Path(judged["run"], "n1", "server.log").read_text()
+    assert checked_run["low_thresholds"] == {"snapshot_count": 50, "snapshot_catchup_entries": 10}
+    log = Path(checked_run["run"], "n1", "server.log").read_text()
     assert '"snapshot-count":50,' in log
     assert '"snapshot-catchup-entries":10,' in log
 
@@ -87,9 +87,9 @@ def test_all_servers_have_what_was_acknowledged(ops: list[Op]) -> None:
 
 
 @pytest.mark.parametrize("shift_s", truth.SHIFTS_S)
-def test_its_logs_alone_give_the_same_leaders(judged: dict[str, Any], shift_s: float, tmp_path: Path) -> None:
-    truth.assert_same_leaders(Path(judged["run"]), shift_s, tmp_path)
+def test_its_logs_alone_give_the_same_leaders(checked_run: dict[str, Any], shift_s: float, tmp_path: Path) -> None:
+    truth.assert_same_leaders(Path(checked_run["run"]), shift_s, tmp_path)
 
 
-def test_a_second_leader_that_is_forged_in_its_logs_is_found(judged: dict[str, Any], tmp_path: Path) -> None:
-    truth.assert_forgery_is_found(Path(judged["run"]), tmp_path)
+def test_a_second_leader_that_is_forged_in_its_logs_is_found(checked_run: dict[str, Any], tmp_path: Path) -> None:
+    truth.assert_forgery_is_found(Path(checked_run["run"]), tmp_path)

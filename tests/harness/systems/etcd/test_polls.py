@@ -44,7 +44,7 @@ def logged() -> Iterator[tuple[str, StateReport]]:
             yield from ((host, report) for report in log.parse(line) if isinstance(report, StateReport))
 
 
-def broken(reports: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
+def violated(reports: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
     """The promises that a history of these reports breaks."""
     sid_of = {ETCD.server(host).identity: node.sid for host, node in THREE.nodes.items()}
     dated = sorted(((report.at.wall_ns or 0, host, report) for host, report in reports), key=lambda item: item[0])
@@ -53,14 +53,14 @@ def broken(reports: Iterable[tuple[str, StateReport]], folder: Path) -> list[str
         value = report.value(THREE.nodes[host].sid, sid_of)
         ops.append(Op(len(ops), wall_ns - dated[0][0], host, "info", "state", value))
     (folder / "history.jsonl").write_bytes(b"".join(encode(op).rstrip() + b"\n" for op in ops))
-    return [violation.promise for violation in check(folder).violations]
+    return [violation.guarantee for violation in check(folder).violations]
 
 
 def test_the_polled_status_shows_two_leaders_in_one_term(tmp_path: Path) -> None:
     assert [(host, report.epoch) for host, report in polled()] == [("n1", 2), ("n2", 2), ("n2", 3)]
-    assert broken(polled(), tmp_path) == ["unique-leader"]
+    assert violated(polled(), tmp_path) == ["unique-leader"]
 
 
 def test_the_log_of_the_same_election_shows_one_leader_in_each_term(tmp_path: Path) -> None:
     assert [(host, report.epoch) for host, report in logged() if report.established] == [("n1", 2), ("n2", 3)]
-    assert broken(logged(), tmp_path) == []
+    assert violated(logged(), tmp_path) == []

@@ -19,7 +19,7 @@ start = '''exec etcd --name {host} --data-dir {data_dir} --initial-cluster {peer
 step_down = "etcdctl version"
 settings = { version = "1", flags = "", data_dir = "/var/lib/etcd" }
 events = { elected = "became leader" }
-claims = { convergence = "60s", durability = "always" }
+guarantees = { convergence = "60s", durability = "always" }
 
 [patterns]
 alias = 'raft.*"(?P<alias>[0-9a-f]+) became follower at term'
@@ -43,7 +43,7 @@ ready = "test -s /lives"
 boot_s = 120
 programs.toy = { image = "toy.tar" }
 patterns = { leads = '^leads', follows = '^follows (?P<leader>n1)' }
-claims = { convergence = "120s" }
+guarantees = { convergence = "120s" }
 """
 """Its leader is always n1.  Each start logs a + for each start before it."""
 

@@ -14,7 +14,7 @@ import tomli_w
 import onethrone
 from onethrone.checker.history import read
 from onethrone.errors import HarnessError, UsageError
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import FAULT_TYPES
 from tests.harness.systems.images import systems
 from tests.support import images
 from tests.support.lab_runs import faults, until
@@ -34,7 +34,7 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "cpu-throttle": ({"percent": 10, "period_ms": 200}, lambda seen: len(seen["pids"]) == 2 and seen["ran_percent"]),
     "clock": ({"change": "jump", "offset_ms": 60_000}, lambda seen: seen["lead_ms"] > 59_000),
     "step-down": ({}, lambda seen: "etcdctl version" in seen["answer"]),
-    "cut-clients": ({}, lambda seen: seen["ports"]),
+    "isolate-clients": ({}, lambda seen: seen["ports"]),
     "disk-slow": ({"delay_ms": 100}, lambda seen: seen["syncs"] and seen["longest_ms"] >= 100),
     "disk-failing": ({}, lambda seen: seen["syncs"]),
     "disk-full": ({}, lambda seen: seen["free_bytes"] == 0),
@@ -54,16 +54,21 @@ APART = {
     "data": ["wipe", "restore", "truncate", "bitflip"],
     "releases": ["upgrade", "cold-start", "new-address"],
 }
-RUNS = {"others": [kind for kind in REACHED if all(kind not in kinds for kinds in APART.values())], **APART}
+RUNS = {
+    "others": [
+        fault_type for fault_type in REACHED if all(fault_type not in fault_types for fault_types in APART.values())
+    ],
+    **APART,
+}
 """Some kinds cannot be in one run."""
 REFUSED = ("host-clock",)
 """A lab has no means for these, with or without containers."""
 OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store", "load")
 
 
-def evidence(run: Path, kind: str) -> Evidence:
+def evidence(run: Path, fault_type: str) -> Evidence:
     """What the hosts verified at the start and the end of the faults of this kind.  The first value counts."""
-    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", kind)][::-1]
+    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", fault_type)][::-1]
     return {key: value for op in ops for own in op.value.get("evidence", {}).values() for key, value in own.items()}
 
 
@@ -72,30 +77,30 @@ def schedule(folder: Path, *faults: dict[str, Any]) -> Path:
     return path
 
 
-def test_the_table_has_every_kind_that_a_container_could_hide_from() -> None:
+def test_the_table_has_every_fault_type_that_a_container_could_hide_from() -> None:
     """A container has the network of its host."""
-    others = {name for name, kind in KINDS.items() if not kind.shaped} - set(OF_THE_NETWORK)
+    others = {name for name, fault_type in FAULT_TYPES.items() if not fault_type.shaped} - set(OF_THE_NETWORK)
     assert others == {*REACHED, *REFUSED}
 
 
-@pytest.mark.parametrize("kinds", RUNS.values(), ids=RUNS)
-def test_faults_reach_etcd_in_an_image_without_a_shell(kinds: list[str], tmp_path: Path) -> None:
-    with onethrone.Cluster(systems.etcd(tmp_path), hosts="lab:3", kinds=kinds, results=tmp_path) as cluster:
-        for kind in kinds:
-            targets = () if kind.startswith("rolling") else ("all" if kind == "cold-start" else "leader",)
-            cluster.fault(kind, *targets, for_s=5, **REACHED[kind][0]).heal()
+@pytest.mark.parametrize("fault_types", RUNS.values(), ids=RUNS)
+def test_faults_reach_etcd_in_an_image_without_a_shell(fault_types: list[str], tmp_path: Path) -> None:
+    with onethrone.Cluster(systems.etcd(tmp_path), hosts="lab:3", faults=fault_types, results=tmp_path) as cluster:
+        for fault_type in fault_types:
+            targets = () if fault_type.startswith("rolling") else ("all" if fault_type == "cold-start" else "leader",)
+            cluster.fault(fault_type, *targets, for_s=5, **REACHED[fault_type][0]).heal()
             cluster.wait_for_convergence()
-    seen = {kind: evidence(cluster.folder, kind) for kind in kinds}
-    print(*(f"{kind}: reached: {seen[kind]}" for kind in kinds), sep="\n")
-    assert [kind for kind in kinds if not REACHED[kind][1](seen[kind])] == []
+    seen = {fault_type: evidence(cluster.folder, fault_type) for fault_type in fault_types}
+    print(*(f"{fault_type}: reached: {seen[fault_type]}" for fault_type in fault_types), sep="\n")
+    assert [fault_type for fault_type in fault_types if not REACHED[fault_type][1](seen[fault_type])] == []
     assert cluster.result.violations == []
 
 
-@pytest.mark.parametrize("kind", REFUSED)
-def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(kind: str, tmp_path: Path) -> None:
-    params = {"change": "jump", "offset_ms": 1000} if kind == "host-clock" else {}
-    path = schedule(tmp_path, {"kind": kind, "at": "1s", "for": "1s", "targets": "leader", **params})
-    with pytest.raises(UsageError, match=kind):
+@pytest.mark.parametrize("fault_type", REFUSED)
+def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(fault_type: str, tmp_path: Path) -> None:
+    params = {"change": "jump", "offset_ms": 1000} if fault_type == "host-clock" else {}
+    path = schedule(tmp_path, {"type": fault_type, "at": "1s", "for": "1s", "targets": "leader", **params})
+    with pytest.raises(UsageError, match=fault_type):
         onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
 
 
@@ -118,16 +123,16 @@ def test_a_container_that_does_not_start_is_no_crash(
 
 
 def test_a_trigger_sees_the_containers_output(tmp_path: Path) -> None:
-    waiting = {"kind": "pause", "at": "1s", "for": "1s", "targets": "reporter"}
+    waiting = {"type": "pause", "at": "1s", "for": "1s", "targets": "reporter"}
     waiting_for = {"when": {"event": "elected", "within_s": 40}}
-    path = schedule(tmp_path, waiting | waiting_for, {"kind": "kill", "at": "2s", "for": "45s", "targets": "leader"})
+    path = schedule(tmp_path, waiting | waiting_for, {"type": "kill", "at": "2s", "for": "45s", "targets": "leader"})
     run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
     assert {"late_ms", "states"} <= evidence(run.folder, "pause").keys()
 
 
 @pytest.mark.parametrize(("flags", "loses"), [("", False), ("--unsafe-no-fsync", True)])
 def test_a_power_cut_takes_from_the_layer_what_was_not_synced(flags: str, loses: bool, tmp_path: Path) -> None:
-    path = schedule(tmp_path, {"kind": "power-cut", "at": "10s", "for": "1s", "targets": "all"})
+    path = schedule(tmp_path, {"type": "power-cut", "at": "10s", "for": "1s", "targets": "all"})
     settings = {"flags": flags}
     run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, settings=settings, results=tmp_path)
     assert "unmodeled" not in evidence(run.folder, "power-cut")
@@ -138,8 +143,8 @@ def test_a_clock_fault_reaches_a_jvm_whose_entrypoint_changes_its_user(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kill makes the other servers log while their clocks are a day ahead."""
-    jump = {"kind": "clock", "at": "1s", "for": "15s", "targets": "all", "change": "jump", "offset_ms": 86_400_000}
-    path = schedule(tmp_path, jump, {"kind": "kill", "at": "6s", "for": "2s", "targets": "leader"})
+    jump = {"type": "clock", "at": "1s", "for": "15s", "targets": "all", "change": "jump", "offset_ms": 86_400_000}
+    path = schedule(tmp_path, jump, {"type": "kill", "at": "6s", "for": "2s", "targets": "leader"})
     with images.registry() as served:
         monkeypatch.setenv("ZOOKEEPER_IMAGE", served.push(images.zookeeper()))
         run = onethrone.run(ROOT / "examples/compose/zookeeper/compose.yaml", schedule=path, results=tmp_path)
@@ -173,7 +178,7 @@ def test_a_clock_fault_reaches_a_candidate_or_is_left_out_by_name(is_static: boo
     else:
         image = images.Image("watcher", [images.installed("/bin/busybox")])
         image = image.derive("watcher", {"/watch": STATIC_WATCHER}, Entrypoint=["/watch"])
-    fault = {"kind": "clock", "at": "2s", "for": "4s", "targets": "n1", "change": "jump", "offset_ms": 500_000}
+    fault = {"type": "clock", "at": "2s", "for": "4s", "targets": "n1", "change": "jump", "offset_ms": 500_000}
     run = onethrone.run(
         store="none", candidate=str(image.archive()), schedule=schedule(tmp_path, fault), results=tmp_path
     )
@@ -215,8 +220,8 @@ while True:
 
 def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path) -> None:
     image = images.python().derive("elector", {"/elector": ELECTOR}, Entrypoint=["/elector"], User="65532:65532")
-    fault = {"kind": "kill", "at": "3s", "for": "15s", "targets": "leader"}
-    path = schedule(tmp_path, fault, fault | {"kind": "pause", "at": "20s"})
+    fault = {"type": "kill", "at": "3s", "for": "15s", "targets": "leader"}
+    path = schedule(tmp_path, fault, fault | {"type": "pause", "at": "20s"})
     with images.registry() as served:
         candidate = f"{served.push(image)} my-lease"
         run = onethrone.run(store="kubernetes", candidate=candidate, lease_time_s=5, schedule=path, results=tmp_path)
@@ -231,7 +236,7 @@ def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path)
 
 def start_and_pause(machine: Sandbox, *hosts: str | Path) -> subprocess.Popen[str]:
     """A run with a container that is paused."""
-    path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "60s", "targets": "n2"})
+    path = schedule(machine.home, {"type": "pause", "at": "1s", "for": "60s", "targets": "n2"})
     options = ("--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "12s")
     results = machine.home / f"results-{len(list(machine.home.iterdir()))}"
     controller = machine.start_onethrone("run", *hosts, *options, "--results", results)

@@ -20,7 +20,7 @@ from tests.support.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, output_of, sa
 
 pytestmark = [pytest.mark.lab, pytest.mark.compose, NEEDS_ROOT]
 
-SHORT = ("--time-limit", "20", "--seed", "1", "--kinds", "kill,partition,pause")
+SHORT = ("--time-limit", "20", "--seed", "1", "--faults", "kill,partition,pause")
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_one_command_gives_a_verdict_and_leaves_nothing(box: Sandbox, served: Re
 def test_a_pack_runs_the_same_image_after_its_tag_has_moved(box: Sandbox, served: Registry) -> None:
     name = served.push(images.etcd())
     write(box, etcd(name))
-    box.onethrone("run", "--system", "compose.yaml", "--time-limit", "20", "--kinds", "pause")
+    box.onethrone("run", "--system", "compose.yaml", "--time-limit", "20", "--faults", "pause")
     assert tomllib.loads((latest(box) / "plan.toml").read_text())["images"] == [f"{name}@{images.etcd().digest}"]
     pack = box.onethrone("pack", latest(box)).strip()
     served.push(moved := images.etcd().derive("etcd", {"/newer": ""}))
@@ -126,7 +126,7 @@ def test_a_hostile_image_harms_nothing_and_leaves_nothing(box: Sandbox, served: 
     write(box, etcd(served.push(image)))
     before, state = box.traces(), f"find {victim} -printf '%p %m %U %s %C@ '"
     untouched = box.as_root(state)
-    run = box.start_onethrone("run", "--system", "compose.yaml", "--time-limit", "20", "--kinds", "kill")
+    run = box.start_onethrone("run", "--system", "compose.yaml", "--time-limit", "20", "--faults", "kill")
     while not box.as_root("pgrep -x etcd; sleep 0.2"):
         assert run.poll() is None, run.communicate()[1]
     search = "find /var/tmp -name planted 2>/dev/null || true"

@@ -20,7 +20,7 @@ thing = {{ image = "{image}" }}
 [patterns]
 leads = 'leads'
 follows = 'follows (?P<leader>n\\d)'
-[claims]
+[guarantees]
 convergence = "10s"
 """
 

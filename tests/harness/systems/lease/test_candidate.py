@@ -21,14 +21,14 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-@pytest.mark.parametrize("kinds", [[], ["kill", "clock"]])
-def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, kinds: list[str]) -> None:
+@pytest.mark.parametrize("fault_types", [[], ["kill", "clock"]])
+def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, fault_types: list[str]) -> None:
     (folder / "plan.toml").write_text(
-        f"system = './app.toml'\nhosts.make = 'lab:3'\ntime.limit_s = 900\nnemesis.kinds = {kinds}\n"
+        f"system = './app.toml'\nhosts.make = 'lab:3'\ntime.limit_s = 900\nnemesis.faults = {fault_types}\n"
     )
     plan = load(folder / "plan.toml")
-    faults = run_schedule.draw(plan, system_of(plan), {"nft", "vdso"}).schedule.faults
-    assert any(fault.kind == "clock" for fault in faults) == bool(kinds)
+    faults = run_schedule.generate(plan, system_of(plan), {"nft", "vdso"}).schedule.faults
+    assert any(fault.type == "clock" for fault in faults) == bool(fault_types)
 
 
 @pytest.mark.parametrize("fault_sets", ["", "fault_sets.mine = ['clock', 'kill']"])

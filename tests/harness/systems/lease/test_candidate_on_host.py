@@ -19,7 +19,7 @@ from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 MS = 1_000_000
-ACTS = "while :; do echo ACT; sleep 0.02; done"
+WORK_LOOP = "while :; do echo ACT; sleep 0.02; done"
 DAEMON = "setsid sleep 4711 &"
 AWAIT_GO = "until test -e go; do sleep 0.02; done"
 _NUMBERS = itertools.count()
@@ -77,7 +77,7 @@ class Running:
         wanted = self.heartbeats() + count
         wait_for(lambda: self.heartbeats() >= wanted, "it goes on acting")
 
-    def await_acts(self, count: int = 3) -> None:
+    def await_work_reports(self, count: int = 3) -> None:
         wait_for(lambda: len(self.ops()) >= count, f"{count} acts")
 
     def go(self) -> None:
@@ -132,11 +132,11 @@ def test_it_has_a_terminal_its_files_and_its_environment(hosts: Ensemble) -> Non
     assert [report.line for report in run.unreadable()] == ["ACT seven"]
 
 
-def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None:
+def test_every_work_report_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None:
     """Each token is the true time of its act, which is well before its line."""
     script = "import time\nwhile 1: at = time.monotonic_ns(); time.sleep(0.02); print('ACT', at)"
     run = Running(hosts, python(script))
-    run.await_acts()
+    run.await_work_reports()
     hosts.ask("n1", "pause", fault="f1")
     hosts.sh("n1", "sleep 0.3")
     hosts.ask("n1", "undo", fault="f1")
@@ -145,13 +145,13 @@ def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None
     run.await_heartbeats(2)
     wait_for(lambda: run.ops()[-1].fields["window_ns"] < 200 * MS, "its windows are short again")
     run.end()
-    assert all(earliest_ns(act) <= act.fields["token"] <= (act.at.host_ns or 0) for act in run.ops())
+    assert all(earliest_ns(report) <= report.fields["token"] <= (report.at.host_ns or 0) for report in run.ops())
     assert run.unreadable() == []
 
 
 def test_a_kill_loses_no_line_and_takes_the_session_but_not_a_daemon(hosts: Ensemble) -> None:
-    run = Running(hosts, f"{DAEMON} timeout 600 sleep 4712 & {ACTS}")
-    run.await_acts()
+    run = Running(hosts, f"{DAEMON} timeout 600 sleep 4712 & {WORK_LOOP}")
+    run.await_work_reports()
     run.await_heartbeats(10)
     wait_for(lambda: len(run.pids("^sleep 471[12]")) == 2, "its child and its daemon")
     (reader,), (child,) = run.pids("commands.json rea[d]"), run.pids("^sleep 4712")
@@ -160,7 +160,7 @@ def test_a_kill_loses_no_line_and_takes_the_session_but_not_a_daemon(hosts: Ense
     hosts.sh("n1", f"kill -CONT {reader}")
     wait_for(lambda: any("exited" in line for line in run.lines), "the reader has caught up")
     assert [lead.fields for lead in run.ops("lead")] == [{"token": 9}]
-    assert any(act.fields.get("folded") for act in run.ops())
+    assert any(report.fields.get("folded") for report in run.ops())
     assert (run.pids("^sleep 4712"), len(run.pids("^sleep 4711"))) == ([], 1)
     hosts.ask("n1", "undo", fault="f1")
     wait_for(lambda: len(run.pids("^sleep 4711")) == 2, "the second life")
@@ -174,7 +174,7 @@ def test_a_stop_gives_it_time_to_resign_behind_any_wrapper(hosts: Ensemble, star
 signal.signal(signal.SIGTERM, lambda *_: (time.sleep(0.2), print("resigned"), sys.exit(0)))
 while 1: os.write(1, b"ACT\\n"); time.sleep(0.02)"""
     run = Running(hosts, start, files={"app": script})
-    run.await_acts()
+    run.await_work_reports()
     assert not hosts.ask("n1", "kill", fault="f1", how="stop")["killed_after_stop"]
     run.end()
     assert "resigned" in run.lines
@@ -209,16 +209,16 @@ def test_it_is_restarted_after_an_exit_unless_a_fault_or_the_end_holds_it(hosts:
 
 def test_a_probe_goes_on_through_a_pause_and_a_kill_until_the_end(hosts: Ensemble) -> None:
     probe = "test -e primary && echo noise >&2 && sleep 0.05 && cat primary"
-    start = f"echo 7 > new; mv new primary; {ACTS}"
+    start = f"echo 7 > new; mv new primary; {WORK_LOOP}"
     run = Running(hosts, start, probe=probe, probe_every_s=0.05, cleanup="rm primary")
-    run.await_acts()
+    run.await_work_reports()
     for fault in ("pause", "kill"):
         hosts.ask("n1", fault, fault=fault)
         run.await_heartbeats(5)
     run.end()
-    assert {act.fields["token"] for act in run.ops()} == {7}
-    assert min(act.fields["window_ns"] for act in run.ops()) >= 50 * MS
-    assert any(act.fields.get("folded") for act in run.ops())
+    assert {report.fields["token"] for report in run.ops()} == {7}
+    assert min(report.fields["window_ns"] for report in run.ops()) >= 50 * MS
+    assert any(report.fields.get("folded") for report in run.ops())
     assert hosts.sh("n1", f"ls {run.directory}/data") == ""
 
 
@@ -229,7 +229,7 @@ def test_patterns_read_a_log_file_from_its_first_line_and_across_its_rotation(ho
     run = Running(hosts, start, late_reader=True, patterns=patterns, log_files=["app.log"])
     wait_for(lambda: run.ops("lead"), "the line that it logged at once")
     run.go()
-    run.await_acts(1)
+    run.await_work_reports(1)
     assert [lead.fields for lead in run.ops("lead")] == [{"token": 3}]
 
 
@@ -246,27 +246,27 @@ def test_buffered_output_is_refused(hosts: Ensemble, start: str) -> None:
     (problem,) = wait_for(run.unreadable, "the refusal")
     assert "buffered" in problem.why
     assert "flush" in problem.remedy
-    heartbeats, acts = (
+    heartbeats, work_reports = (
         run.heartbeats(),
         len(run.ops()),
     )  # to a reader that stalls, the first lines may have looked steady
-    run.await_acts(acts + 4)
+    run.await_work_reports(work_reports + 4)
     assert run.heartbeats() == heartbeats
 
 
 def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: Ensemble) -> None:
     """Its first act is steady.  Otherwise one stall after its first lines would look like a buffer."""
     run = Running(hosts, f"echo ACT; {AWAIT_GO}; for token in $(seq 999); do yes ACT $token | head -n 20000; done")
-    run.await_acts(1)
+    run.await_work_reports(1)
     run.go()
-    run.await_acts()
+    run.await_work_reports()
     first_ns = run.ops()[1].at.host_ns or 0
     wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the loop's first act")
     run.await_heartbeats(1)
     assert run.unreadable() == []
 
 
-def test_a_clock_fault_skews_the_candidate_but_not_the_dates_of_its_acts(hosts: Ensemble) -> None:
+def test_a_clock_fault_skews_the_candidate_but_not_the_dates_of_its_work_reports(hosts: Ensemble) -> None:
     """Its token is how many minutes its wall clock has gained.  The skew must break neither way of waiting."""
     script = """import threading, time
 lead = time.time() - time.monotonic()
@@ -275,7 +275,7 @@ while 1:
     print("ACT", round((time.time() - time.monotonic() - lead) / 60))"""
     hosts.sh("n1", f"chmod 755 {DIRECTORY}")
     run = Running(hosts, python(script), skewed=True)
-    run.await_acts()
+    run.await_work_reports()
     hosts.ask("n1", "clock", fault="f1", change="jump", offset_ms=120_000)
     wait_for(lambda: run.ops()[-1].fields["token"] == 2, "it sees the jump")
     hosts.ask("n1", "undo", fault="f1")
@@ -288,8 +288,8 @@ while 1:
 @pytest.mark.parametrize("victim", ["injector", "reader"])
 def test_nothing_is_left_when_one_of_ours_is_killed(victim: str) -> None:
     with ensemble(1) as hosts:
-        run = Running(hosts, f"{DAEMON} {ACTS}")
-        run.await_acts()
+        run = Running(hosts, f"{DAEMON} {WORK_LOOP}")
+        run.await_work_reports()
         hosts.ask("n1", "pause", fault="f1")
         pid = f"$(cat {DIRECTORY}/pid)" if victim == "injector" else run.pids("commands.json rea[d]")[0]
         hosts.sh("n1", f"kill -KILL {pid}")
@@ -300,7 +300,7 @@ def test_nothing_is_left_when_one_of_ours_is_killed(victim: str) -> None:
 
 
 def test_each_change_of_ready_is_reported(hosts: Ensemble) -> None:
-    run = Running(hosts, ACTS, ready="test -e tried || { touch tried; false; }")
+    run = Running(hosts, WORK_LOOP, ready="test -e tried || { touch tried; false; }")
     wait_for(lambda: len(run.ops("ready")) == 2, "two outcomes of `ready`")
     assert [op.fields for op in run.ops("ready")] == [{"ready": False}, {"ready": True}]
 

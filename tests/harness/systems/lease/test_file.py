@@ -45,9 +45,9 @@ leads = "x"
 act = "(?P<epoch>x)"
 [probe]
 every_s = 1
-[claims]
+[guarantees]
 convergence = "10s"
-takeover = "always"
+failover = "always"
 """
     problems = "\n".join(refused(tmp_path, text))
     for expected in (
@@ -58,8 +58,8 @@ takeover = "always"
         "7: [patterns] leads:",
         "8: [patterns] act: has a group 'epoch'",
         "[probe] command: is missing",
-        "12: [claims] convergence: candidates make no such promise",
-        '13: [claims] takeover: needs a bound such as "20s" or "reported"',
+        "12: [guarantees] convergence: candidates make no such promise",
+        '13: [guarantees] failover: needs a bound such as "20s" or "reported"',
         "start: needs the command",
     ):
         assert expected in problems
@@ -76,7 +76,7 @@ def test_the_run_op_has_the_roles_and_the_terms_of_the_lease(tmp_path: Path) -> 
 stores = 3
 start = "x"
 lease = { duration_s = "4s", tolerance_s = 0.5 }
-claims = { mutual-exclusion = "strict", takeover = "9s", lease-expiry = "always", fencing-tokens = "reported" }
+guarantees = { mutual-exclusion = "strict", failover = "9s", lease-expiry = "always", fencing-tokens = "reported" }
 """
     plan = plan_of(tmp_path, text, "lab:5")
     run = run_op_value(plan, system_of(plan), ensemble_of(plan))
@@ -87,16 +87,16 @@ claims = { mutual-exclusion = "strict", takeover = "9s", lease-expiry = "always"
     assert (run["claimed"], "fencing-tokens" in run["unjudged"]) == (["lease-expiry"], True)
 
 
-def test_by_default_the_lease_is_assumed_and_only_expiry_is_unclaimed(tmp_path: Path) -> None:
+def test_by_default_the_lease_is_assumed_and_only_expiry_is_unenforced(tmp_path: Path) -> None:
     plan = plan_of(tmp_path, 'store = "none"\nstart = "x"', "lab:2")
     run = run_op_value(checks.check(plan, ""), system_of(plan), ensemble_of(plan))
     assert run["lease"]["assumed"]
     assert "claimed" not in run
-    assert not {"mutual-exclusion", "takeover", "fencing-tokens"} & set(run["unjudged"])
+    assert not {"mutual-exclusion", "failover", "fencing-tokens"} & set(run["unjudged"])
 
 
-def test_a_stated_takeover_does_not_depend_on_an_assumed_lease(tmp_path: Path) -> None:
-    plan = plan_of(tmp_path, 'store = "none"\nstart = "x"\nclaims.takeover = "9s"', "lab:2")
+def test_a_stated_failover_does_not_depend_on_an_assumed_lease(tmp_path: Path) -> None:
+    plan = plan_of(tmp_path, 'store = "none"\nstart = "x"\nguarantees.failover = "9s"', "lab:2")
     assert run_op_value(plan, system_of(plan), ensemble_of(plan))["lease"]["takeover_stated"]
 
 
@@ -151,7 +151,7 @@ def test_the_file_of_a_store_travels_with_a_run_and_is_sealed_with_it(tmp_path: 
         plan_file.load(run / "plan.toml", of_run=True)
 
 
-def test_a_foreign_run_cannot_have_a_file_of_yours_shown_as_its_store(tmp_path: Path) -> None:
+def test_an_untrusted_run_cannot_have_a_file_of_yours_shown_as_its_store(tmp_path: Path) -> None:
     (tmp_path / "credentials.toml").write_text('token = "hunter2"')
     (run := tmp_path / "run").mkdir()
     (run / "history.jsonl").touch()
@@ -164,6 +164,6 @@ def test_a_foreign_run_cannot_have_a_file_of_yours_shown_as_its_store(tmp_path: 
 
 
 @pytest.mark.parametrize(("store", "reaches"), [("etcd/program=./evil", True), ("etcd@3.5.9/election_ms=500", False)])
-def test_a_dry_run_gives_a_foreign_store_only_numbers(tmp_path: Path, store: str, reaches: bool) -> None:
+def test_a_dry_run_gives_an_untrusted_store_only_numbers(tmp_path: Path, store: str, reaches: bool) -> None:
     plan = plan_of(tmp_path, f'store = "{store}"\nstart = "x"')
     assert trust.UnsafeValue("system", plan.system).reaches_plug_in is reaches

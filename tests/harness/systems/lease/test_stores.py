@@ -41,7 +41,7 @@ def installed(store: stores.Store) -> str:
 def test_a_built_in_store_exists_before_its_hosts(name: str) -> None:
     store = stores.create(name, Ensemble({}))
     assert store.name == name
-    assert store.takeover_s(5)[0] > 10
+    assert store.failover_deadline_s(5)[0] > 10
     assert stores.describe(name).endswith(".")
 
 
@@ -88,9 +88,9 @@ def test_any_file_is_a_store_at_its_first_port(tmp_path: Path) -> None:
 
 def test_a_file_says_how_it_is_used_as_a_store(tmp_path: Path) -> None:
     table = '[as_store]\nport = 80\nlease_s = 3\nsettings.listen = "{address}"\nenv.THING = "{urls}"\n'
-    store = stores.create(thing(tmp_path, table + "takeover_leases = 1.5\ntakeover_margin_s = 2"), ensemble(1))
+    store = stores.create(thing(tmp_path, table + "failover_leases = 1.5\nfailover_margin_s = 2"), ensemble(1))
     assert store.environment(CANDIDATE, 0)["THING"] == "http://10.0.0.1:80"
-    assert (store.default_lease_s, store.takeover_s(4)) == (3, (8, "1.5 leases + 2 s"))
+    assert (store.default_lease_s, store.failover_deadline_s(4)) == (3, (8, "1.5 leases + 2 s"))
     assert "--listen 10.0.0.1:7000" in installed(store)
 
 

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.lab, pytest.mark.leases]
 
 EXAMPLES = ROOT / "examples/leases"
-ACT = "for _ in 1 2 3 4 5; do echo ACT; sleep 0.2; done"
+WORK = "for _ in 1 2 3 4 5; do echo ACT; sleep 0.2; done"
 ON_ZOOKEEPER: dict[str, object] = {
     "start": "exec python3 candidate.py",
     "programs": {"kazoo": {"pypi": "kazoo", "version": "2.11.0"}},
@@ -30,13 +30,13 @@ ON_KUBERNETES: dict[str, object] = {
 CANDIDATES: dict[str, dict[str, object]] = {
     "zookeeper": ON_ZOOKEEPER,
     "kubernetes": ON_KUBERNETES,
-    "etcd": {"start": f"exec etcdctl lock --ttl=5 test -- sh -c '{ACT}'"},
+    "etcd": {"start": f"exec etcdctl lock --ttl=5 test -- sh -c '{WORK}'"},
     "consul": {
-        "start": f"exec consul lock test '{ACT}'",
+        "start": f"exec consul lock test '{WORK}'",
         "programs": {"consul": {"conda": "consul", "version": "1.7.3"}},
     },
-    "redis": {"start": f'until redis-cli -u "$REDIS_URL" set test 1 nx px 5000 | grep OK; do sleep 0.5; done; {ACT}'},
-    "postgres": {"start": f"exec psql -v ON_ERROR_STOP=1 -c 'SELECT pg_advisory_lock(1)' -c '\\! {ACT}'"},
+    "redis": {"start": f'until redis-cli -u "$REDIS_URL" set test 1 nx px 5000 | grep OK; do sleep 0.5; done; {WORK}'},
+    "postgres": {"start": f"exec psql -v ON_ERROR_STOP=1 -c 'SELECT pg_advisory_lock(1)' -c '\\! {WORK}'"},
 }
 """Those of the last four act for a second, and exit."""
 
@@ -48,8 +48,8 @@ def test_a_store_serves_again_after_a_kill(store: str, count: int, tmp_path: Pat
     system, schedule = tmp_path / "candidate.toml", tmp_path / "schedule.json"
     system.write_text(tomli_w.dumps({"store": store, "stores": count, "lease": {"duration_s": 5}, **CANDIDATES[store]}))
     faults = [
-        {"id": "f1", "kind": "kill", "targets": "store", "at_s": 1, "for_s": 6},
-        {"id": "f2", "kind": "kill", "targets": "candidates", "at_s": 8, "for_s": 1, "after": "converged"},
+        {"id": "f1", "type": "kill", "targets": "store", "at_s": 1, "for_s": 6},
+        {"id": "f2", "type": "kill", "targets": "candidates", "at_s": 8, "for_s": 1, "after": "converged"},
     ]
     times = {"calm_s": 1, "majority_at_s": 10, "everyone_at_s": 11, "duration_s": 12, "until": "converged"}
     schedule.write_text(json.dumps({"schema": 3, "seed": 1, "servers": count + 2, "faults": faults, **times}))

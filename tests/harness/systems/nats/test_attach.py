@@ -41,7 +41,7 @@ def cluster(**changes: RunningServer) -> dict[str, RunningServer]:
     return {host: server(host) for host in IDS} | changes
 
 
-def test_the_meta_group_and_replicated_streams_are_judged_by_the_slowest_pings() -> None:
+def test_the_meta_group_and_replicated_streams_are_checked_by_the_slowest_pings() -> None:
     found = configured(cluster(n2=server("n2", ping_s=120)))
     assert [group.label for group in found.leader_groups] == ["the meta group", "stream orders"]
     assert found.settings.reconnect_s == 45
@@ -68,6 +68,6 @@ def test_the_log_continues_from_the_state_that_was_found_and_ignores_consumers()
         (server("n2", log="[15501] 2026/12/26 23:32:29.985335 [INF] Server is ready"), "not understood"),
     ],
 )
-def test_a_cluster_that_cannot_be_judged_is_refused(changed: RunningServer, problem: str) -> None:
+def test_a_cluster_that_cannot_be_checked_is_refused(changed: RunningServer, problem: str) -> None:
     with pytest.raises(UsageError, match=problem):
         configured(cluster(n2=changed))

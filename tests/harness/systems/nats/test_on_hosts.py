@@ -11,14 +11,14 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from tests.findings.rows import HERE
-from tests.support.lab_runs import doubts, onethrone
+from tests.support.lab_runs import onethrone, uncertain_reasons
 
 STREAMS = 8
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(400)]
 
 
-def judged(version: str, results: Path) -> dict[str, Any]:
+def checked_run(version: str, results: Path) -> dict[str, Any]:
     """A run in which leaders are asked to step down, and what `results.json` says of it."""
     arguments = ["--hosts", "lab:3", "--system", f"nats@{version}", "--set", f"streams={STREAMS}"]
     arguments += ["--set", "ping_interval_s=2", "--set", "config=jetstream { max_mem: 64MB }"]
@@ -29,17 +29,17 @@ def judged(version: str, results: Path) -> dict[str, Any]:
 
 
 def test_a_release_that_forgets_votes_is_caught(tmp_path: Path) -> None:
-    verdict = judged("2.12.3", tmp_path)
+    verdict = checked_run("2.12.3", tmp_path)
     assert verdict["valid"] is False
-    broken = [name for name, result in verdict["results"].items() if result["judged"] and result["valid"] is False]
-    assert broken == ["votes", "stored"]
+    violated = [name for name, result in verdict["results"].items() if result["checked"] and result["valid"] is False]
+    assert violated == ["votes", "stored"]
     assert "vote-not-stored" in {violation["code"] for violation in verdict["results"]["stored"]["violations"]}
 
 
-def test_the_next_release_is_accused_of_nothing(tmp_path: Path) -> None:
-    verdict = judged("2.12.4", tmp_path)
+def test_the_next_release_is_blamed_for_nothing(tmp_path: Path) -> None:
+    verdict = checked_run("2.12.4", tmp_path)
     assert verdict["valid"] is not False, verdict["summary"]
-    assert not doubts(check(tmp_path / "latest"))
+    assert not uncertain_reasons(check(tmp_path / "latest"))
     assert len(verdict["groups"]) == STREAMS + 1
     ops = list(read(tmp_path / "latest"))
     assert not [op for op in ops if op.f == "unreadable"]

@@ -12,13 +12,13 @@ import pytest
 
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
-from tests.support.lab_runs import doubts
+from tests.support.lab_runs import uncertain_reasons
 
 PLAN = """
 name = "pysyncobj"
 seed = 7
 hosts.make = "lab:3"
-nemesis.kinds = ["kill", "pause", "partition", "cold-start"]
+nemesis.faults = ["kill", "pause", "partition", "cold-start"]
 time.limit_s = 30
 [system.pysyncobj]
 version = "0.3.17"
@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.pypi, pytest.mark.timeout(500)]
 
 
 @pytest.fixture(scope="module")
-def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+def checked_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """A run of 30 s, and its `results.json`."""
     folder = tmp_path_factory.mktemp("pysyncobj")
     (folder / "plan.toml").write_text(PLAN)
@@ -45,19 +45,19 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def ops(judged: dict[str, Any]) -> list[Op]:
-    return list(read(Path(judged["folder"])))
+def ops(checked_run: dict[str, Any]) -> list[Op]:
+    return list(read(Path(checked_run["folder"])))
 
 
-def test_pysyncobj_is_not_accused(judged: dict[str, Any]) -> None:
+def test_pysyncobj_is_not_blamed(checked_run: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
-    assert judged["valid"] is not False
-    assert not doubts(check(judged["folder"]))
+    assert checked_run["valid"] is not False
+    assert not uncertain_reasons(check(checked_run["folder"]))
 
 
-def test_its_votes_its_disks_and_its_values_were_judged(judged: dict[str, Any]) -> None:
-    results = judged["results"]
-    held = {name for name, result in results.items() if result["judged"] and result["valid"] is True}
+def test_its_votes_its_disks_and_its_values_were_checked(checked_run: dict[str, Any]) -> None:
+    results = checked_run["results"]
+    held = {name for name, result in results.items() if result["checked"] and result["valid"] is True}
     assert {"unique-leader", "epochs", "votes", "stored", "durability"} <= held
     assert results["votes"]["stats"]["votes"] >= 3
     assert results["stored"]["stats"]["disks_compared"] >= 3

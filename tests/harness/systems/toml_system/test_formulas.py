@@ -14,16 +14,16 @@ start = "thingd"
 detect_s = "{1.2 * election_s}"
 settings.election_s = 10
 patterns.leads = "I lead"
-claims.convergence = "{3 * election_s + 15}s"
+guarantees.convergence = "{3 * election_s + 15}s"
 """
 
 
-def test_bounds_follow_from_a_setting(tmp_path: Path) -> None:
+def test_deadlines_follow_from_a_setting(tmp_path: Path) -> None:
     path = tmp_path / "thing.toml"
     path.write_text(THING)
     default, changed = read(path), read(path, {"election_s": 0.1})
-    assert (default.detect_s, default.bound_s("convergence")) == (12, 45)
-    assert (changed.detect_s, changed.bound_s("convergence")) == (0.12, 15.3)
+    assert (default.detect_s, default.deadline_s("convergence")) == (12, 45)
+    assert (changed.detect_s, changed.deadline_s("convergence")) == (0.12, 15.3)
 
 
 @pytest.mark.parametrize("text", ["{1 + 2}", "{n+1}", "{ n + 1 }", "${n + 1}", "{n + m}", "{word * 2}", "{flag + 1}"])

@@ -35,7 +35,7 @@ settings = { wait_s = 1.0, strict = false, mode = "fast" }
 in_force.command = "cat $HOST.json"
 patterns.leads = 'leads (?P<epoch>\\d+)'
 replication = {}
-[claims]
+[guarantees]
 convergence = "{3 * wait_s}s"
 unique-leader = { when = "strict && mode != 'fast'", then = "always" }
 """
@@ -74,22 +74,26 @@ def attached(tmp_path: Path, **answers: dict[str, Any] | None) -> tuple[Profile,
     return system.profile(), [system.server(host).identity for host in answers]
 
 
-def judged(profile: Profile) -> dict[str, float]:
-    return {claim.promise: claim.bound_s for claim in profile.claims if claim.kind != "reported"}
+def checked(profile: Profile) -> dict[str, float]:
+    return {spec.guarantee: spec.deadline_s for spec in profile.guarantees if spec.kind != "reported"}
 
 
-def test_bounds_claims_and_members_follow_the_answers(tmp_path: Path) -> None:
+def test_deadlines_guarantees_and_members_follow_the_answers(tmp_path: Path) -> None:
     safe = {"strict": True, "mode": "safe"}
     a = {"settings": {"wait_s": 4, **safe}, "client_port": 7001, "decides": True}
     profile, ids = attached(tmp_path, a=a, b={"settings": {"wait_s": 2}, "eligible": False})
-    assert judged(profile).items() >= {"convergence": 12, "unique-leader": 0}.items()
+    assert checked(profile).items() >= {"convergence": 12, "unique-leader": 0}.items()
     assert profile.replication is not None
-    assert (profile.replication.deciders, profile.replication.ineligible, ids) == (("a",), ("b",), ["a:7001", "b:7000"])
+    assert (profile.replication.coordinators, profile.replication.ineligible, ids) == (
+        ("a",),
+        ("b",),
+        ["a:7001", "b:7000"],
+    )
 
 
-def test_one_lax_server_ends_a_conditional_claim(tmp_path: Path) -> None:
+def test_one_lax_server_ends_a_conditional_guarantee(tmp_path: Path) -> None:
     profile, _ = attached(tmp_path, a={"settings": {"strict": True, "mode": "safe"}}, b={"settings": {"strict": False}})
-    assert "unique-leader" not in judged(profile)
+    assert "unique-leader" not in checked(profile)
 
 
 @pytest.mark.parametrize(
@@ -97,12 +101,12 @@ def test_one_lax_server_ends_a_conditional_claim(tmp_path: Path) -> None:
     [
         (None, "settings of b could not be read .*No such file"),
         ({"port": 1}, "no valid answer on b"),
-        ({"no_bounds": "it uses TLS"}, "it uses TLS"),
+        ({"no_deadlines": "it uses TLS"}, "it uses TLS"),
         ({"votes": False}, "b has no vote"),
         ({"unformed": True}, "no cluster yet"),
     ],
 )
-def test_attaching_says_why_it_has_no_bounds(tmp_path: Path, answer: dict[str, Any] | None, problem: str) -> None:
+def test_attaching_says_why_it_has_no_deadlines(tmp_path: Path, answer: dict[str, Any] | None, problem: str) -> None:
     with pytest.raises(UsageError, match=problem):
         attached(tmp_path, a={}, b=answer)
 
@@ -119,17 +123,17 @@ def test_attaching_says_why_it_has_no_bounds(tmp_path: Path, answer: dict[str, A
         (Answer(voters=3), "has 3 voters, and 1 of them"),
     ],
 )
-def test_doubtful_answers_leave_the_bounds_unknown(other: Answer, problem: str) -> None:
-    assert problem in in_force.combined(FILE, {"a": Answer({"mode": "fast"}), "b": other}).no_bounds
+def test_uncertain_answers_leave_the_deadlines_unknown(other: Answer, problem: str) -> None:
+    assert problem in in_force.combined(FILE, {"a": Answer({"mode": "fast"}), "b": other}).no_deadlines
 
 
 def test_only_a_command_that_fails_makes_the_settings_unreadable() -> None:
     crashing = SystemFile(in_force=InForceTable(f"{sys.executable} -c '{{}}[\"min-replicas-to-write\"]'"))
-    answers = {"a": Answer(no_bounds="it uses TLS")}
+    answers = {"a": Answer(no_deadlines="it uses TLS")}
     assert not in_force.combined(crashing, answers).unreadable
     assumed = in_force.combined(crashing, answers | in_force.ask(crashing, {"b": run_here}))
     assert assumed.unreadable
-    assert "KeyError: 'min-replicas-to-write'" in assumed.no_bounds
+    assert "KeyError: 'min-replicas-to-write'" in assumed.no_deadlines
 
 
 def test_an_attached_timeout_beyond_every_range_is_named(tmp_path: Path) -> None:
@@ -137,10 +141,10 @@ def test_an_attached_timeout_beyond_every_range_is_named(tmp_path: Path) -> None
         attached(tmp_path, a={"settings": {"wait_s": 360_000}})
 
 
-def test_a_decider_is_found_by_any_of_its_names() -> None:
-    answers = {"db": Answer(deciders=("10.0.0.5", "kv2", "elsewhere"))}
+def test_a_coordinator_is_found_by_any_of_its_names() -> None:
+    answers = {"db": Answer(coordinators=("10.0.0.5", "kv2", "elsewhere"))}
     assumed = in_force.combined(FILE, answers, {"kv1": ["10.0.0.5"], "kv2": [], "proxy": ["10.0.0.9"]})
-    assert assumed.deciders == ("kv1", "kv2")
+    assert assumed.coordinators == ("kv1", "kv2")
 
 
 @pytest.mark.parametrize(("condition", "problem"), [("mode == safe", "safe is not in"), ("mode = 1", "JMESPath")])
@@ -200,7 +204,7 @@ def test_kraft_is_read_from_its_properties(tmp_path: Path) -> None:
     with listening(tmp_path, "java", "kafka.Kafka", "server.properties") as (_, port):
         answers = in_force.ask(file, {"kafka1": lambda script: run_here(script, ONETHRONE_PORTS=str(port))})
     assumed = in_force.combined(file, answers)
-    assert (assumed.no_bounds, assumed.settings, assumed.ports) == ("", {"fetch_timeout_ms": 9000}, (9193,))
+    assert (assumed.no_deadlines, assumed.settings, assumed.ports) == ("", {"fetch_timeout_ms": 9000}, (9193,))
 
 
 @pytest.mark.parametrize(

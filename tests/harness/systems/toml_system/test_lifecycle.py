@@ -135,7 +135,7 @@ def test_the_new_lines_of_a_log_file_count_once(create: Create) -> None:
 
 STORED = """
 start = 'echo 7 n2 > vote; echo I lead 7; exec sleep 600'
-claims.stored = "always"
+guarantees.stored = "always"
 stored.epoch = '(?P<epoch>\\d+) '
 stored.votes = '(?P<epoch>\\d+) (?P<leader>\\w+)'
 """
@@ -169,7 +169,7 @@ def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, h
     assert (not reasons["mount"], not reasons["step-down"]) == (has_keys, has_keys)
     assert system.server("n1").init is None
     plan = Plan(seed=1, hosts=HostsPlan(names=ALL))
-    faults = run_schedule.draw(plan, system, set()).schedule.faults
+    faults = run_schedule.generate(plan, system, set()).schedule.faults
     events = set(system.server("n1").events)
     assert events == {"elected", "vote granted"} | ({"looking"} if has_keys else set())  # two follow from its patterns
     assert set() < {fault.when.event for fault in faults if fault.when} <= events
@@ -189,7 +189,7 @@ def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
         ("events.a = ['x', ['y']]", r"\[events\] a: needs"),
         ('events.a = "x\\ny"', r"\[events\] a: needs"),
         ("stored.command = 'cat vote'", "stored: needs a command"),
-        ("claims.stored = 'always'", r"\[claims\] stored: needs \[stored\]"),
+        ("guarantees.stored = 'always'", r"\[guarantees\] stored: needs \[stored\]"),
         ("join = 'j'", "join: needs init"),
         ("data_dir = '/var/db'", "data_dir: needs a folder below"),
         ("data_dir = '../db'", "data_dir: needs a folder below"),

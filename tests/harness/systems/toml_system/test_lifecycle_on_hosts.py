@@ -36,7 +36,7 @@ leads = 'leader is {id} in epoch (?P<epoch>\d+)'
 command = "cat db/epoch"
 epoch = '(?P<epoch>\d+)'
 
-[claims]
+[guarantees]
 stored = "always"
 convergence = "60s"
 """
@@ -75,7 +75,7 @@ def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_comp
     assert {(one.code, *one.servers) for one in check(folder).violations} == {("epoch-not-stored", "n1")}
 
 
-def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_accuses_nobody(tmp_path: Path) -> None:
+def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_blames_nobody(tmp_path: Path) -> None:
     code, output = run(tmp_path, "time.start_s = 10", "--set", "init=echo no quorum; false")
     assert code == 255, output
     assert "n1: `init` did not succeed within 10 s (exit code 1): no quorum" in output
@@ -106,7 +106,7 @@ faults = ["pause"]
 """After a pause, n2 exits by design, and n3 crashes."""
 
 
-def test_an_exit_by_design_is_restarted_and_any_other_breaks_no_crash(tmp_path: Path) -> None:
+def test_an_exit_by_design_is_restarted_and_any_other_violates_no_crash(tmp_path: Path) -> None:
     (tmp_path / "toy.toml").write_text(EXITING)
     pause = Fault("f1", "pause", 0.2, 0.1, "followers")
     Schedule(
@@ -116,7 +116,7 @@ def test_an_exit_by_design_is_restarted_and_any_other_breaks_no_crash(tmp_path: 
     result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path / "results")
     folder = latest_run(tmp_path / "results")
     verdict = check(folder)
-    crashed = [violation.servers for violation in verdict.violations if violation.promise == "no-crash"]
+    crashed = [violation.servers for violation in verdict.violations if violation.guarantee == "no-crash"]
     assert (result.returncode, crashed) == (1, [["n3"]]), result.stdout + result.stderr
     assert all(text in verdict.summary for text in ("SIGSEGV", "panic: nil map", "by design"))
     assert sorted(str(op.process) for op in read(folder) if op.f == "started") == ["n1", "n2", "n2", "n3"]
@@ -129,14 +129,14 @@ echo >> starts
 case {host}-$(wc -l < starts) in *-1|n2-3) ;; *) echo "bad snapshot"; exit 1;; esac
 echo "leader is n1"; exec sleep 600'''
 patterns = { follows = 'leader is (?P<leader>\w+)', leads = 'leader is {id}' }
-claims.convergence = "6s"
+guarantees.convergence = "6s"
 """
 """After a kill, n2 fails to start once, and n3 always."""
 
 
 def test_a_server_that_exits_while_it_rejoins_is_restarted_and_must_come_up(tmp_path: Path) -> None:
     (tmp_path / "toy.toml").write_text(FAILS_TO_START)
-    (tmp_path / "faults.toml").write_text('fault = [{ kind = "kill", targets = "followers", for = "0.1s" }]')
+    (tmp_path / "faults.toml").write_text('fault = [{ type = "kill", targets = "followers", for = "0.1s" }]')
     options = ("--system", tmp_path / "toy.toml", "--schedule", tmp_path / "faults.toml")
     result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path / "results")
     violations = check(latest_run(tmp_path / "results")).violations

@@ -44,7 +44,7 @@ def read(system: LogFormat | str, log: str, identity: str = "me") -> list[Any]:
     ]
 
 
-def story(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
+def states_of(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
     """Each state in a few words.  An epoch that cannot convict ends with `?`."""
     return [
         " ".join(str(part) for part in (each.group, each.role, each.leader, each.epoch) if part is not None)
@@ -56,7 +56,9 @@ def story(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
 
 def reigns(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
     return [
-        state.replace(f"LEADING {identity}", "leads") for state in story(system, log, identity) if "LEADING" in state
+        state.replace(f"LEADING {identity}", "leads")
+        for state in states_of(system, log, identity)
+        if "LEADING" in state
     ]
 
 
@@ -76,7 +78,7 @@ def recognized_by(log: str) -> set[str]:
 def test_patterns_are_enough_for_an_import_and_not_for_a_run(tmp_path: Path) -> None:
     thing = load(tmp_path, LEADS)
     assert (thing.name, thing.run_as, thing.has_epochs) == ("thing", "", True)
-    assert story(thing, "campaigning\nnoise\nwon 4") == ["LOOKING", "LEADING me 4"]
+    assert states_of(thing, "campaigning\nnoise\nwon 4") == ["LOOKING", "LEADING me 4"]
     assert [thing.recognizes(parse_record(line)) for line in ("won 4", "noise")] == [True, False]
     with pytest.raises(UsageError, match="start: is missing"):
         schema.read(tmp_path / "thing.toml")
@@ -105,12 +107,12 @@ def test_a_file_that_cannot_read_a_log_says_why(tmp_path: Path, text: str, messa
 
 def test_a_file_can_extend_a_built_in_format(tmp_path: Path) -> None:
     thing = load(tmp_path, "log_format = 'hashicorp-raft'\n[imports]\nfollows = 'boss is (?P<leader>\\w+)'")
-    assert story(thing, "boss is b\nraft: election won: term=3 tally=2") == ["FOLLOWING b", "LEADING me 3"]
+    assert states_of(thing, "boss is b\nraft: election won: term=3 tally=2") == ["FOLLOWING b", "LEADING me 3"]
 
 
-@pytest.mark.parametrize(("claims", "judged"), [("unique-leader = 'always'", True), ("convergence = '9s'", False)])
-def test_a_file_with_claims_is_judged_only_by_those(tmp_path: Path, claims: str, judged: bool) -> None:
-    assert load(tmp_path, f"{LEADS}[claims]\n{claims}").has_epochs is judged
+@pytest.mark.parametrize(("guarantees", "checked"), [("unique-leader = 'always'", True), ("convergence = '9s'", False)])
+def test_a_file_with_guarantees_is_checked_only_by_those(tmp_path: Path, guarantees: str, checked: bool) -> None:
+    assert load(tmp_path, f"{LEADS}[guarantees]\n{guarantees}").has_epochs is checked
 
 
 @pytest.mark.parametrize(("identity", "epochs"), [("node-2", [5]), ("2", [5]), ("node-1", [4]), ("server.log", [])])
@@ -128,19 +130,19 @@ def test_a_server_that_names_itself_leads_and_none_is_nobody(tmp_path: Path) -> 
     follows = "follows = 'leader is (?P<leader>\\w+)'\nalias = 'I am (?P<alias>\\w+)'"
     thing = load(tmp_path, f"[patterns]\nleads = 'won'\nno_leader = 'leader is'\n{follows}")
     log = "I am a\nleader is 0\nleader is none\nleader is a"
-    assert story(thing, log) == ["FOLLOWING 0", "LOOKING", "LEADING me"]
+    assert states_of(thing, log) == ["FOLLOWING 0", "LOOKING", "LEADING me"]
 
 
 def test_hearsay_neither_begins_nor_ends_a_leadership(tmp_path: Path) -> None:
     thing = load(tmp_path, f"{LEADS}[imports]\nhears = 'gossip (?P<leader>\\w+)'")
-    assert story(thing, "gossip me\ngossip b\nwon 4\ngossip b") == ["FOLLOWING b", "LEADING me 4"]
+    assert states_of(thing, "gossip me\ngossip b\nwon 4\ngossip b") == ["FOLLOWING b", "LEADING me 4"]
 
 
 @pytest.mark.parametrize(("second", "state"), [("01", "FOLLOWING b"), ("30", "FOLLOWING")])
 def test_a_leader_may_hear_of_its_successor_just_before_it_steps_down(tmp_path: Path, second: str, state: str) -> None:
     thing = load(tmp_path, f"{LEADS}[imports]\nhears = 'gossip (?P<leader>\\w+)'")
     log = f"won 4\n2031-03-04 10:00:00 gossip b\n2031-03-04 10:00:{second} joined"
-    assert story(thing, log)[-1] == state
+    assert states_of(thing, log)[-1] == state
 
 
 def test_a_release_belongs_to_the_start_that_it_precedes_or_soon_follows(tmp_path: Path) -> None:
@@ -150,9 +152,9 @@ def test_a_release_belongs_to_the_start_that_it_precedes_or_soon_follows(tmp_pat
     assert versions == [{}, "1", {"version": "2"}, {"version": "3"}]
 
 
-@pytest.mark.parametrize(("claims", "epochs"), [("", []), ("[claims]\nvotes = 'always'", [3])])
-def test_votes_are_reported_only_if_they_are_claimed(tmp_path: Path, claims: str, epochs: list[int]) -> None:
-    thing = load(tmp_path, f"{LEADS}votes = 'vote (?P<leader>\\w+) (?P<epoch>\\d+)'\n{claims}")
+@pytest.mark.parametrize(("guarantees", "epochs"), [("", []), ("[guarantees]\nvotes = 'always'", [3])])
+def test_votes_are_reported_only_if_they_are_guaranteed(tmp_path: Path, guarantees: str, epochs: list[int]) -> None:
+    thing = load(tmp_path, f"{LEADS}votes = 'vote (?P<leader>\\w+) (?P<epoch>\\d+)'\n{guarantees}")
     assert [each.granted.epoch for each in read(thing, "campaigning\nvote b 3") if each.granted] == epochs
 
 
@@ -206,7 +208,7 @@ def test_a_real_log_is_recognized_and_shows_who_led(file: str, system: str, lead
     log = (LOGS / f"{file}.log").read_text()
     assert recognized_by(log) == {system}
     assert reigns(system, log) == leaderships
-    assert "LEADING" not in story(system, log)[-1]
+    assert "LEADING" not in states_of(system, log)[-1]
 
 
 @pytest.mark.parametrize(
@@ -242,17 +244,17 @@ WON = "2031/03/04 10:00:01 [INFO] raft: Election won. Tally: 2\n"
         ("[INFO] raft: Initial configuration (index=9): []", []),
     ],
 )
-def test_only_the_term_of_the_last_candidacy_convicts(between: str, leaderships: list[str]) -> None:
+def test_only_the_term_of_the_last_candidacy_fails_the_run(between: str, leaderships: list[str]) -> None:
     assert reigns("consul", f"{CANDIDATE}2031/03/04 10:00:00 {between}\n{WON}") == leaderships
 
 
-def test_a_candidacy_long_ago_does_not_convict() -> None:
+def test_a_candidacy_long_ago_does_not_fail_the_run() -> None:
     assert reigns("consul", CANDIDATE + WON.replace("10:00", "10:05")) == ["leads 7?"]
 
 
 def test_a_pre_vote_is_no_term() -> None:
     candidate = '[INFO]  nomad.raft: entering candidate state: node="Node at a:4647 [Candidate]" term=9\n'
-    assert story("nomad", candidate + "nomad.raft: pre-vote successful, starting election: term=9") == ["LOOKING"]
+    assert states_of("nomad", candidate + "nomad.raft: pre-vote successful, starting election: term=9") == ["LOOKING"]
 
 
 @pytest.mark.parametrize(("port", "system"), [("8300", "consul"), ("4647", "nomad"), ("4002", "hashicorp-raft")])
@@ -314,12 +316,12 @@ def test_kraft_is_in_the_state_that_a_completed_transition_names_first(state: st
     line = f"[2031-03-04 10:00:00,100] INFO [RaftManager id=1] Completed transition to {state} from Leader(epoch=7)"
     assert recognized_by(line) == {"kraft"}
     assert log_format.built_in()["kraft"].writer(parse_record(line)) == "1"
-    assert story("kraft", line, "1") == [expected]
-    assert story("kraft", line.replace("Completed", "Attempting durable"), "1") == []
+    assert states_of("kraft", line, "1") == [expected]
+    assert states_of("kraft", line.replace("Completed", "Attempting durable"), "1") == []
 
 
 def test_an_epoch_that_is_cut_off_is_not_read() -> None:
-    assert story("kraft", "[RaftManager id=1] Completed transition to Leader(localId=1, epoch=12") == []
+    assert states_of("kraft", "[RaftManager id=1] Completed transition to Leader(localId=1, epoch=12") == []
 
 
 def test_a_dry_run_of_mongodb_and_a_stale_primary_change_nothing() -> None:
@@ -328,7 +330,7 @@ I ELECTION [replexec-1] dry election run succeeded, running for election in term
 I ELECTION [replexec-1] election succeeded, assuming primary role in term 5
 I REPL [replexec-1] transition to PRIMARY from SECONDARY
 I REPL [replexec-2] Member b:27017 is now in state PRIMARY"""
-    assert story("mongodb", log) == ["LEADING me 5"]
+    assert states_of("mongodb", log) == ["LEADING me 5"]
 
 
 @pytest.mark.parametrize(("file", "name"), [("mongodb", "rs"), ("mongodb-4.2", "rs0")])
@@ -350,7 +352,7 @@ def test_a_replica_set_is_a_cluster(file: str, name: str) -> None:
         ),
     ],
 )
-def test_only_an_undisturbed_election_of_sentinel_convicts(events: str, leaderships: list[str]) -> None:
+def test_only_an_undisturbed_election_of_sentinel_fails_the_run(events: str, leaderships: list[str]) -> None:
     log = events.replace(", ", "\n").replace("master a", "master a 192.0.2.1 6379")
     assert reigns("redis-sentinel", log) == leaderships
 
@@ -366,7 +368,7 @@ INFO: no action. I am (n1), the leader with the lock
 INFO: demoting self because DCS is not accessible and I was a leader
 INFO: Lock owner: n1; I am n1
 INFO: no action. I am (n1), a secondary, and following a leader (n2)"""
-    assert story("patroni", log) == ["FOLLOWING n3", "LOOKING", "LEADING me", "LOOKING", "FOLLOWING n2"]
+    assert states_of("patroni", log) == ["FOLLOWING n3", "LOOKING", "LEADING me", "LOOKING", "FOLLOWING n2"]
     assert [kind for kind, _ in symptoms("patroni", log)] == ["contact", "contact", "store-lost", "contact"]
     assert recognized_by(log) == {"patroni"}
     assert not log_format.built_in()["patroni"].has_epochs

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.schema import LIMITS, Replication
+from onethrone.checker.replication import Replication
+from onethrone.checker.schema import LIMITS
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
@@ -34,7 +35,7 @@ servers = { format = "{host}@{address}", separator = " " }
 """
 REPLICATION = """
 [replication]
-deciders = ["store"]
+coordinators = ["store"]
 failsafe = "{failsafe}"
 ineligible = ["{never}"]
 """
@@ -71,14 +72,14 @@ def test_replication_follows_the_settings(tmp_path: Path) -> None:
     assert create(tmp_path, text).profile().replication == Replication(("store1", "store2", "store3"))
     changed = create(tmp_path, text, stores=1, failsafe=True, never="n1, n2").profile().replication
     assert changed == Replication(("store1",), ineligible=("n1", "n2"), failsafe=True)
-    beside = create(tmp_path, SERVERS + '[replication]\ndeciders = ["servers"]').profile().replication
+    beside = create(tmp_path, SERVERS + '[replication]\ncoordinators = ["servers"]').profile().replication
     assert beside == Replication(("n1", "n2"))
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (REPLICATION, "deciders: needs some of servers, not 'store'"),
+        (REPLICATION, "coordinators: needs some of servers, not 'store'"),
         ("[services.store]\ncount = 2", "start: needs the command"),
         ('[services.store]\nstart = "x"\ncount = 10', "count"),
         ('[services.host]\nstart = "x"', "no placeholder"),
@@ -104,7 +105,7 @@ CLIENTS = 'clients = { command = "python3 client.py" }\n'
 
 
 @pytest.mark.parametrize(
-    ("claim", "key", "limits", "judged"),
+    ("entry", "key", "limits", "checked"),
     [
         ("", None, {}, []),
         ("durability = 100", None, {"lost_writes": 100}, ["durability"]),
@@ -115,19 +116,19 @@ CLIENTS = 'clients = { command = "python3 client.py" }\n'
         ('unique-leader = "1m"', "two_primaries_s", {"two_primaries_s": 0}, ["unique-leader"]),
     ],
 )
-def test_a_limit_in_the_file_or_the_plan_claims_its_promise(
-    claim: str, key: str | None, limits: dict[str, int], judged: list[str], tmp_path: Path
+def test_a_limit_in_the_file_or_the_plan_enforces_its_guarantee(
+    entry: str, key: str | None, limits: dict[str, int], checked: list[str], tmp_path: Path
 ) -> None:
-    path = written(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}{REPLICATION}[claims]\n{claim}")
+    path = written(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}{REPLICATION}[guarantees]\n{entry}")
     plan = Plan(system=str(path), hosts=HostsPlan(make="lab:2"))
-    plan = plan.with_key(f"bounds.{key}", 0) if key else plan
+    plan = plan.with_key(f"limits.{key}", 0) if key else plan
     run = run_op_value(checks.check(plan, "plan"), system_of(plan), ensemble_of(plan))
     assert {name: limit for name, limit in run["bounds"].items() if name in LIMITS} == limits
-    assert sorted(set(LIMITS.values()).difference(run["unjudged"])) == judged
+    assert sorted(set(LIMITS.values()).difference(run["unjudged"])) == checked
 
 
 def test_only_a_primary_has_limits(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"durability.*with \[replication\] a limit"):
-        create(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}[claims]\ndurability = 100")
+        create(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}[guarantees]\ndurability = 100")
     with pytest.raises(UsageError, match=r"lost_writes.*is a limit for a primary"):
-        checks.check(Plan(hosts=HostsPlan(make="lab:3")).with_key("bounds.lost_writes", 5), "plan")
+        checks.check(Plan(hosts=HostsPlan(make="lab:3")).with_key("limits.lost_writes", 5), "plan")

@@ -129,7 +129,7 @@ def test_an_empty_start_is_refused(tmp_path: Path) -> None:
         read(tmp_path / "thing.toml")
 
 
-def test_only_a_doubtful_placeholder_earns_a_warning(thing: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_an_uncertain_placeholder_earns_a_warning(thing: Path, capsys: pytest.CaptureFixture[str]) -> None:
     thing.write_text(f"""ready = "awk '{{print}}' ${{adress}}"\n{THING}""")
     read(thing)
     assert not capsys.readouterr().err
@@ -174,13 +174,13 @@ def test_a_changed_copy_breaks_the_seal_and_is_listed(thing: Path, tmp_path: Pat
         load(plan)
 
 
-def test_a_foreign_run_beside_your_file_cannot_replace_its_files(thing: Path) -> None:
+def test_an_untrusted_run_beside_your_file_cannot_replace_its_files(thing: Path) -> None:
     sent = saved(HOSTS, thing.with_suffix(".files")).parent
     (sent / "..%2Fclient.py").write_text("reboot")
     assert read(thing).files["client.py"].read_bytes() == CLIENT
 
 
-def test_a_foreign_run_cannot_make_the_listing_print_your_files(thing: Path, tmp_path: Path) -> None:
+def test_an_untrusted_run_cannot_make_the_listing_print_your_files(thing: Path, tmp_path: Path) -> None:
     plan = saved(system_option.apply(HOSTS, str(thing)), tmp_path / "run")
     shutil.rmtree(plan.parent / "thing.files")
     with pytest.raises(trust.Untrusted, match=r"client.py:\n.*NOT SHOWN"):
@@ -225,7 +225,7 @@ def test_a_file_of_the_catalog_runs_by_name_and_is_listed(capsys: pytest.Capture
         ("thing@1,n3=zookeeper", {"jars": "here"}, ["system.jars"]),
     ],
 )
-def test_a_foreign_run_may_only_set_words(system: str, settings: dict[str, Any], unsafe: list[str]) -> None:
+def test_an_untrusted_run_may_only_set_words(system: str, settings: dict[str, Any], unsafe: list[str]) -> None:
     assert [item.key for item in trust.unsafe_values({"system": {system: settings}})] == unsafe
 
 

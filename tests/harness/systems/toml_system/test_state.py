@@ -28,7 +28,7 @@ from onethrone.harness.systems.reports import (
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.patterns import PatternSet, problems
-from tests.checker.story import Story, cut
+from tests.checker.history_builder import HistoryBuilder, partition
 from tests.support.toml_systems import NODES, answer, load_system, parse, refused
 
 LOG = r"""
@@ -56,7 +56,7 @@ command = "cat state"
 epoch = 'term (?P<epoch>\d+)'
 votes = 'term (?P<epoch>\d+) for (?P<leader>\w+)'
 """
-CLAIMS = '[claims]\nunique-leader = "always"\nvotes = "always"\nconvergence = "3s"\nstepping-down = "2s"\n'
+GUARANTEES = '[guarantees]\nunique-leader = "always"\nvotes = "always"\nconvergence = "3s"\nstepping-down = "2s"\n'
 WAYS = {"log": LOG, "poll": POLL, "both": LOG + POLL}
 STARTED, TICK = PREFIX + '{"started": 7}', PREFIX + '{"tick_s": 1}'
 UUID = "5f3a81c2-7d10-4c55-9d0e-2b1f6a7c8d90"
@@ -128,12 +128,12 @@ def test_a_leader_that_returns_to_its_epoch_says_what_it_has_seen(
     assert (report.epoch, report.extra.get("seen_epoch")) == (4, seen)
 
 
-@pytest.mark.parametrize("claim", ["always", "strict", "durable"])
-def test_a_file_may_say_when_a_leader_resumes_its_epoch(tmp_path: Path, claim: str) -> None:
-    thing = system(tmp_path, LOG, f'[claims]\nunique-leader = "{claim}"')
+@pytest.mark.parametrize("value", ["always", "strict", "durable"])
+def test_a_file_may_say_when_a_leader_resumes_its_epoch(tmp_path: Path, value: str) -> None:
+    thing = system(tmp_path, LOG, f'[guarantees]\nunique-leader = "{value}"')
     run = run_value("thing", 1, thing, Ensemble(NODES))
-    assert run.get("strict_epochs", False) is (claim == "strict")
-    assert run.get("durable_epochs", False) is (claim == "durable")
+    assert run.get("strict_epochs", False) is (value == "strict")
+    assert run.get("durable_epochs", False) is (value == "durable")
 
 
 def test_mongodb_learns_its_primary_before_it_is_a_secondary(tmp_path: Path) -> None:
@@ -295,7 +295,7 @@ def test_a_disk_can_show_that_it_holds_no_vote(tmp_path: Path, disk: str, vote: 
 
 
 @pytest.mark.parametrize(
-    ("claim", "last_line", "disk", "expected"),
+    ("guarantee", "last_line", "disk", "expected"),
     [
         ("epochs", "", "term 0", {"epoch-decreased"}),
         ("epochs", "votes n3 2", "term 0", {"epoch-decreased"}),
@@ -306,27 +306,27 @@ def test_a_disk_can_show_that_it_holds_no_vote(tmp_path: Path, disk: str, vote: 
     ],
 )
 def test_a_restarted_leader_is_held_to_its_term_and_not_to_its_last_line(
-    tmp_path: Path, claim: str, last_line: str, disk: str, expected: set[str]
+    tmp_path: Path, guarantee: str, last_line: str, disk: str, expected: set[str]
 ) -> None:
-    thing = system(tmp_path, LOG, STORED, f'[claims]\n{claim} = "always"')
-    story = Story(3, **run_value("thing", 1, thing, Ensemble(NODES)))
-    story.drop("state", at=0.15)
-    story.stopped("n3", at=2)
-    story.started("n3", at=3)
+    thing = system(tmp_path, LOG, STORED, f'[guarantees]\n{guarantee} = "always"')
+    builder = HistoryBuilder(3, **run_value("thing", 1, thing, Ensemble(NODES)))
+    builder.drop("state", at=0.15)
+    builder.stopped("n3", at=2)
+    builder.started("n3", at=3)
     restart = [(1.99, last_line), (2.9, PREFIX + json.dumps({"stored": disk})), (3, STARTED), (3.1, disk)]
     sids = {host: node.sid for host, node in NODES.items()}
     parsers = {host: thing.server(host).parser() for host in NODES}
     for at, host, line in [*FIRST, *((at, "n3", line) for at, line in restart)]:
         for report in parsers[host].parse(line):
             if isinstance(report, StateReport):
-                story.add(host, "info", "state", report.value(sids[host], sids), at=at)
+                builder.add(host, "info", "state", report.value(sids[host], sids), at=at)
             elif isinstance(report, StoredState):
-                story.add(host, "info", "stored", report.value(sids), at=at)
-    story.end(at=4)
-    judged = story.check(tmp_path)
-    assert {violation.code for violation in judged.violations} == expected
-    assert claim not in {reason.promise for reason in judged.unknown}
-    assert judged.untestable.claimable.keys() & {"votes", "evidence", "leader-history"} == {"votes"}
+                builder.add(host, "info", "stored", report.value(sids), at=at)
+    builder.end(at=4)
+    checked = builder.check(tmp_path)
+    assert {violation.code for violation in checked.violations} == expected
+    assert guarantee not in {reason.guarantee for reason in checked.inconclusive}
+    assert checked.untestable.declarable.keys() & {"votes", "evidence", "leader-history"} == {"votes"}
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------------------
@@ -457,10 +457,10 @@ def test_a_name_may_be_used_before_its_server_has_reported_it(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("ending", [STARTED, PREFIX + '{"tick_s": 16}'])
-@pytest.mark.parametrize("claims", [CLAIMS, ""], ids=["judged", "not judged"])
-def test_votes_for_nobody_that_we_know_cannot_be_judged(tmp_path: Path, claims: str, ending: str) -> None:
-    reports = parse(system(tmp_path, LOG, claims).server("n2").parser(), "votes beef 4", ending)
-    assert any(isinstance(report, UnreadableLine) for report in reports) is bool(claims)
+@pytest.mark.parametrize("guarantees", [GUARANTEES, ""], ids=["checked", "not checked"])
+def test_votes_for_nobody_that_we_know_cannot_be_checked(tmp_path: Path, guarantees: str, ending: str) -> None:
+    reports = parse(system(tmp_path, LOG, guarantees).server("n2").parser(), "votes beef 4", ending)
+    assert any(isinstance(report, UnreadableLine) for report in reports) is bool(guarantees)
 
 
 # ---- verdicts --------------------------------------------------------------------------------------------------------
@@ -503,9 +503,9 @@ def lines_of(events: Iterable[Event], way: str) -> Iterable[tuple[float, str]]:
 
 def verdict(folder: Path, way: str, *events: Event) -> Verdict:
     """The verdict on a run in which n3 leads term 1, and is cut off from 2 s to 8 s."""
-    thing = system(folder, WAYS[way], CLAIMS)
-    story = Story(3, **run_value("thing", 1, thing, Ensemble(NODES)))
-    story.drop("state", at=0.15)
+    thing = system(folder, WAYS[way], GUARANTEES)
+    builder = HistoryBuilder(3, **run_value("thing", 1, thing, Ensemble(NODES)))
+    builder.drop("state", at=0.15)
     sids = {host: node.sid for host, node in NODES.items()}
     for host in NODES:
         parser = thing.server(host).parser()
@@ -513,19 +513,19 @@ def verdict(folder: Path, way: str, *events: Event) -> Verdict:
             for report in parser.parse(line):
                 assert not isinstance(report, UnreadableLine)
                 if isinstance(report, StateReport):
-                    story.add(host, "info", "state", report.value(sids[host], sids), at=at)
-    story.phase("storm", at=1.5)
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=8.0, hosts=["n3"])
-    story.phase("majority", at=9.5)
-    story.phase("everyone", at=10.0)
-    story.phase("end", at=15.0)
-    story.end(at=15.5)
-    return story.check(folder)
+                    builder.add(host, "info", "state", report.value(sids[host], sids), at=at)
+    builder.phase("storm", at=1.5)
+    builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=2.0, end=8.0, hosts=["n3"])
+    builder.phase("majority", at=9.5)
+    builder.phase("everyone", at=10.0)
+    builder.phase("end", at=15.0)
+    builder.end(at=15.5)
+    return builder.check(folder)
 
 
-def codes(judged: Verdict) -> set[str]:
+def codes(checked: Verdict) -> set[str]:
     """Of its violations, or else of the reasons why it is unknown."""
-    return {violation.code for violation in judged.violations} or {reason.code for reason in judged.unknown}
+    return {violation.code for violation in checked.violations} or {reason.code for reason in checked.inconclusive}
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -541,12 +541,12 @@ def codes(judged: Verdict) -> set[str]:
     ids=["failover", "stuck leader", "outage", "split brain", "double vote"],
 )
 def test_the_verdict_is_true_in_each_way(tmp_path: Path, way: str, events: list[Event], expected: set[str]) -> None:
-    judged = verdict(tmp_path, way, *events)
-    assert (codes(judged), judged.valid) == (expected, not expected)
+    checked = verdict(tmp_path, way, *events)
+    assert (codes(checked), checked.valid) == (expected, not expected)
 
 
 @pytest.mark.parametrize("way", ["poll", "both"])
-def test_a_leader_whose_status_shows_nothing_while_it_is_cut_off_is_not_acquitted(tmp_path: Path, way: str) -> None:
+def test_a_leader_whose_status_shows_nothing_while_it_is_isolated_is_not_acquitted(tmp_path: Path, way: str) -> None:
     confused = (2.5, "n3", "[confused]")
     assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported"}
     assert verdict(tmp_path, way, *FAILOVER, confused, (3.5, "n3", "candidate")).valid is True
@@ -560,14 +560,14 @@ def test_a_follower_that_ends_up_with_an_unknown_leader_has_not_recovered(tmp_pa
     assert codes(verdict(tmp_path, way, *stuck, STEPS_DOWN, lost)) == {"no-recovery"}
 
 
-def test_a_log_that_drops_lines_accuses_nobody_beside_a_poll(tmp_path: Path) -> None:
+def test_a_log_that_drops_lines_blames_nobody_beside_a_poll(tmp_path: Path) -> None:
     events = [(at, host, text if "candidate" in text else f"[{text}]") for at, host, text in FAILOVER]
     assert codes(verdict(tmp_path, "log", *events, (3.0, "n3", "[candidate]"))) == {"stale-leader", "no-leader"}
     assert verdict(tmp_path, "both", *events, (3.0, "n3", "[candidate]")).valid is True
 
 
 @pytest.mark.parametrize("way", ["poll", "both"])
-def test_a_status_that_pairs_an_old_role_with_a_new_term_accuses_nobody(tmp_path: Path, way: str) -> None:
+def test_a_status_that_pairs_an_old_role_with_a_new_term_blames_nobody(tmp_path: Path, way: str) -> None:
     assert verdict(tmp_path, way, *FAILOVER, (2.9, "n3", "[leads 2]"), STEPS_DOWN).valid is True
 
 
@@ -586,16 +586,18 @@ def test_a_leader_that_names_no_epoch(tmp_path: Path, said: list[str], way: str,
 
 
 @pytest.mark.parametrize(("way", "expected"), [("log", "epoch-inferred"), ("both", "two-leaders")])
-def test_an_epoch_from_an_earlier_line_convicts_only_with_a_witness(tmp_path: Path, way: str, expected: str) -> None:
+def test_an_epoch_from_an_earlier_line_fails_the_run_only_with_a_witness(
+    tmp_path: Path, way: str, expected: str
+) -> None:
     """By its log alone, n3 may have won term 3, and dropped the line that says so."""
     usurps = [(3.9, "n3", "term 2"), (4.0, "n3", "[leads 2]"), (4.0, "n3", "won"), (4.9, "n3", "candidate")]
     assert codes(verdict(tmp_path, way, *FAILOVER, STEPS_DOWN, *usurps)) == {expected}
 
 
-def test_whatever_lines_are_lost_or_late_a_server_is_convicted_only_of_epochs_that_it_led(tmp_path: Path) -> None:
+def test_whatever_lines_are_lost_or_late_a_server_is_blamed_only_for_epochs_that_it_led(tmp_path: Path) -> None:
     """Nor is it ever seen to take one up twice.  The status is torn now and then: its role is read before its term."""
     thing, rng = system(tmp_path, LOG, POLL), random.Random(1)
-    parser, convictions = thing.server("n2").parser(), 0
+    parser, violations_found = thing.server("n2").parser(), 0
     for _ in range(100):
         lines, late, led, role = [STARTED], [], set(), "candidate"
         for term in range(1, 8):
@@ -614,5 +616,5 @@ def test_whatever_lines_are_lost_or_late_a_server_is_convicted_only_of_epochs_th
         epochs = [int(state.split()[1]) for state in claims if state.startswith("LEADING ")]
         assert set(epochs) <= led, lines
         assert len(epochs) == len(set(epochs)), lines
-        convictions += len(epochs)
-    assert convictions > 50
+        violations_found += len(epochs)
+    assert violations_found > 50

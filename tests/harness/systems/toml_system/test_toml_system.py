@@ -167,7 +167,7 @@ def test_an_answer_is_true_at_some_time_while_it_was_awaited(polled: LogParser) 
     assert state.at.error_ns == 250_000_000
 
 
-def test_a_server_that_does_not_answer_is_accused_of_nothing(polled: LogParser) -> None:
+def test_a_server_that_does_not_answer_is_blamed_for_nothing(polled: LogParser) -> None:
     """A leader that was silent for one answer is not established a second time, and a follower follows whom it may."""
     assert states(polled, answer(LEADER), answer(LEADER), answer(None), answer(LEADER))[1:] == [
         ("LEADING", "n2", 5, True),
@@ -180,7 +180,7 @@ def test_a_server_that_does_not_answer_is_accused_of_nothing(polled: LogParser) 
     ]
 
 
-def test_a_long_silence_is_unreadable_so_that_the_verdict_is_unknown(polled: LogParser) -> None:
+def test_a_long_silence_is_unreadable_so_that_the_verdict_is_inconclusive(polled: LogParser) -> None:
     before = [answer("booting", at_s) for at_s in range(100)]
     assert parse(polled, *before) == []
     *_, last = parse(polled, answer(LEADER, 100), *(answer("what?", at_s) for at_s in range(101, 113)))
@@ -204,8 +204,10 @@ def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
     assert commands["user"] == "nobody"
 
 
-def test_what_the_file_does_not_claim_is_not_judged(tmp_path: Path) -> None:
-    system = load_system(tmp_path, f'name = "thing"\n{THING}[claims]\nunique-leader = "always"\nconvergence = "10s"\n')
+def test_what_the_file_does_not_guarantee_is_not_checked(tmp_path: Path) -> None:
+    system = load_system(
+        tmp_path, f'name = "thing"\n{THING}[guarantees]\nunique-leader = "always"\nconvergence = "10s"\n'
+    )
     value = run_value("thing", 1, system, Ensemble(NODES))
     assert value["bounds"] == {"convergence_s": 10.0, "stepping_down_s": 15.0, "boot_s": 15.0, "detection_s": 2.5}
     assert {"stepping-down", "votes", "stored", "epochs", "durability"} <= set(value["unjudged"])
@@ -224,7 +226,7 @@ votes = 'v'
 [clients]
 write = "x"
 read = "x"
-[claims]
+[guarantees]
 unique-leader = "10s"
 convergence = "soon"
 evidence = "always"
@@ -240,12 +242,12 @@ unique = "always"
         "6: [patterns] no_leader: has a group 'view'; it may have epoch",
         "7: [patterns] votes: needs the groups leader and epoch: whom the server voted for, and in which epoch",
         "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
-        '12: [claims] unique-leader: needs "always" or "strict" or "durable", or with [replication] a limit such as '
-        "\"5s\", not '10s'",
-        "12: [claims] unique-leader: needs a group epoch in [patterns] leads, to show what a server leads",
-        "13: [claims] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
-        "14: [claims] evidence: needs a plug-in: patterns cannot provide the data to judge it",
-        "15: [claims] unique: there is no such promise (did you mean unique-leader?)",
+        '12: [guarantees] unique-leader: needs "always" or "strict" or "durable", or with [replication] a limit such '
+        "as \"5s\", not '10s'",
+        "12: [guarantees] unique-leader: needs a group epoch in [patterns] leads, to show what a server leads",
+        "13: [guarantees] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
+        "14: [guarantees] evidence: needs a plug-in: patterns cannot provide the data to judge it",
+        "15: [guarantees] unique: there is no such promise (did you mean unique-leader?)",
         "16: files: needs names below the working directory, not '../x'",
     ]
 
@@ -260,8 +262,8 @@ unique = "always"
         ('start = "x"\n[patterns]\nleads = ""', "is empty"),
         ('start = "x"\n[patterns]\nleads = "(?=x)"', "RE2"),
         ('start = "x"\nname = "a/b"\n[patterns]\nleads = "x"', "name: needs"),
-        ('start = "x"\n[patterns]\nleads = "x"\n[claims]\ndurability = "always"', "needs [clients]"),
-        ('start = "x"\n[patterns]\nleads = "x"\n[claims]\nconvergence = nan', "needs the longest time"),
+        ('start = "x"\n[patterns]\nleads = "x"\n[guarantees]\ndurability = "always"', "needs [clients]"),
+        ('start = "x"\n[patterns]\nleads = "x"\n[guarantees]\nconvergence = nan', "needs the longest time"),
     ],
 )
 def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, message: str) -> None:

@@ -50,5 +50,5 @@ def test_etcd_passes_the_check_and_its_logs_can_be_checked_again() -> None:
     seen = {finding["subject"] for finding in result["findings"] if finding["code"] == "event-seen"}
     assert seen >= {"looking", "vote granted", "elected"}
     assert [finding["subject"] for finding in result["findings"] if finding["code"] == "unstated"] == ["[stored]"]
-    assert {finding["topic"] for finding in result["findings"] if finding["level"] == "problem"} <= {"Promises"}
+    assert {finding["topic"] for finding in result["findings"] if finding["level"] == "problem"} <= {"Guarantees"}
     assert onethrone(*shown("check", "--log"), "--json").expect(0).json["servers"] == result["servers"]

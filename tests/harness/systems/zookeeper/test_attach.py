@@ -91,7 +91,7 @@ def test_a_log_in_an_unknown_layout_is_refused_although_the_server_answers(log: 
     [[], [KNOWN + "Snapshotting", *["[gc] Pause Young"] * 500], [UNKNOWN + "LOOKING", KNOWN + "LOOKING"]],
     ids=["just rotated", "quiet", "the layout was corrected"],
 )
-def test_a_log_that_gives_no_reason_for_doubt_is_accepted(log: list[str]) -> None:
+def test_a_log_that_gives_no_reason_for_suspicion_is_accepted(log: list[str]) -> None:
     assert configured(ensemble(b=server("b", "1", backlog=lambda: log))).sids["b"] == 1
 
 

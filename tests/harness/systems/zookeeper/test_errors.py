@@ -11,7 +11,7 @@ from onethrone.harness.report import write_report
 from onethrone.harness.systems.logs.log_parsing import LENGTH_MAX, LINE_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
 from onethrone.harness.systems.reports import HostTime, ReportedError
 from onethrone.harness.systems.zookeeper.log import ErrorDetector
-from tests.checker.story import good
+from tests.checker.history_builder import good
 from tests.harness.systems.zookeeper.log_lines import PEER, Server, vote
 
 FOLLOWER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):Follower"
@@ -112,7 +112,7 @@ def test_reported_errors_are_bounded() -> None:
 
 def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: Path) -> None:
     assert doctest.testmod(onethrone.checker.reported_errors).failed == 0
-    story = good()
+    builder = good()
     for at, host, value in (
         (3.0, "n1", {"signature": SIGNATURE, "line": NULL}),
         (3.1, "n2", {"signature": SIGNATURE}),
@@ -120,8 +120,8 @@ def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: 
         (3.3, "n2", {"signature": "<b>DataTree</b>: this is odd", "count": "many"}),
         (3.4, "n3", None),
     ):
-        story.add(host, "info", "complaint", value, at=at)
-    verdict = story.check(tmp_path)
+        builder.add(host, "info", "complaint", value, at=at)
+    verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert verdict.summary.endswith(
         " The servers themselves reported 2 NullPointerExceptions in Learner.syncWithLeader, 229 writes out of order, "

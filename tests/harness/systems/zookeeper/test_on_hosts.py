@@ -22,11 +22,11 @@ from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.systems.zookeeper.release import DEBIAN
 from onethrone.harness.systems.zookeeper.txn_log import transactions
-from tests.checker.referee.answers import BROKEN
-from tests.checker.referee.trial import judge_one
+from tests.checker.referee.answers import VIOLATED
+from tests.checker.referee.trial import referee_answer
 from tests.harness.importer import truth
 from tests.support.injectors import STALL
-from tests.support.lab_runs import doubts
+from tests.support.lab_runs import uncertain_reasons
 
 COMMAND = [
     sys.executable,
@@ -50,7 +50,7 @@ def stall(lab: Lab, host: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+def checked_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """A run of 60 s, and what `--json` says of it; n2 is stalled once, before the faults begin."""
     folder = tmp_path_factory.mktemp("zookeeper")
     history = folder / "results" / "current" / "history.jsonl"
@@ -81,30 +81,34 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def ops(judged: dict[str, Any]) -> list[Op]:
-    return list(read(Path(judged["run"])))
+def ops(checked_run: dict[str, Any]) -> list[Op]:
+    return list(read(Path(checked_run["run"])))
 
 
-def test_real_zookeeper_is_accused_of_what_it_lost_and_of_nothing_else(judged: dict[str, Any], ops: list[Op]) -> None:
+def test_real_zookeeper_is_blamed_for_what_it_lost_and_of_nothing_else(
+    checked_run: dict[str, Any], ops: list[Op]
+) -> None:
     """docs/findings.md has both losses.  A run on a busy machine may be unknown, but then for that reason alone."""
-    run = Path(judged["run"])
-    if judged["valid"] == "unknown":
-        assert not doubts(check(run))
+    run = Path(checked_run["run"])
+    if checked_run["valid"] == "unknown":
+        assert not uncertain_reasons(check(run))
     results = json.loads((run / "results.json").read_text())["results"]
-    broken = {promise for promise, result in results.items() if result["judged"] and result["valid"] is False}
-    assert results["votes"]["judged"]
+    violated = {guarantee for guarantee, result in results.items() if result["checked"] and result["valid"] is False}
+    assert results["votes"]["checked"]
     cuts = (host for op in ops if op.f == "power-cut" for host in op.value.get("evidence", {}).values())
     others = ((host.get("lost_files", 0), [f for f in host.get("files", ()) if "Epoch" not in f]) for host in cuts)
     if any(lost > len(named) for lost, named in others):  # only a few files are named
-        broken -= {"stored", "epochs", "votes", "unique-leader"}
-    assert broken <= {"durability", "linearizable"}, judged["summary"]
-    assert ("durability" in broken) is (judge_one(run / "history.jsonl", "durability") == BROKEN), judged["summary"]
+        violated -= {"stored", "epochs", "votes", "unique-leader"}
+    assert violated <= {"durability", "linearizable"}, checked_run["summary"]
+    assert ("durability" in violated) is (referee_answer(run / "history.jsonl", "durability") == VIOLATED), checked_run[
+        "summary"
+    ]
 
 
-def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
+def test_it_was_put_to_the_test(checked_run: dict[str, Any], ops: list[Op]) -> None:
     """How many faults fit into the minute depends on the machine.  The first burst and the last cut always do."""
-    assert sum(judged["counts"]["faults_verified"].values()) >= 6
-    assert len(judged["counts"]["faults_verified"]) >= 4
+    assert sum(checked_run["counts"]["faults_verified"].values()) >= 6
+    assert len(checked_run["counts"]["faults_verified"]) >= 4
     assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 3
     assert {"FOLLOWING", "LEADING"} <= {op.value["role"] for op in ops if op.f == "state"}
     written = [op for op in ops if isinstance(op.process, int) and op.f == "create" and op.type == "ok"]
@@ -112,10 +116,10 @@ def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
 
 
 def test_its_version_is_known_and_what_it_left_on_its_disks_was_inspected(
-    judged: dict[str, Any], ops: list[Op]
+    checked_run: dict[str, Any], ops: list[Op]
 ) -> None:
     assert ops[0].value["settings"]["version"].startswith("3.8.0")
-    run = Path(judged["run"])
+    run = Path(checked_run["run"])
     for host in ("n1", "n2", "n3"):
         logs = (run / host / "data").glob("log.*")
         assert sum(len(list(transactions(log.read_bytes()))) for log in logs) >= 20
@@ -128,7 +132,7 @@ def test_no_line_of_its_log_is_unreadable_that_no_kill_cut(ops: list[Op]) -> Non
 
 
 def test_a_host_that_stood_still_is_in_the_history_when_it_did_and_in_the_verdicts_notes(
-    judged: dict[str, Any], ops: list[Op]
+    checked_run: dict[str, Any], ops: list[Op]
 ) -> None:
     starved = [op for op in ops if op.process == "n2" and op.f == "starved"]
     recovered = [op for op in ops if op.process == "n2" and op.f == "recovered"]
@@ -139,14 +143,14 @@ def test_a_host_that_stood_still_is_in_the_history_when_it_did_and_in_the_verdic
         assert begin.time_error is not None
         lasted, off = end.value["lasted_ns"], (begin.time_error or 0) + (end.time_error or 0)
         assert abs((end.time - begin.time) - lasted) <= off
-    notes = json.loads((Path(judged["run"]) / "results.json").read_text())["notes"]
+    notes = json.loads((Path(checked_run["run"]) / "results.json").read_text())["notes"]
     assert any("n2" in note and "CPU" in note for note in notes)
 
 
 @pytest.mark.parametrize("shift_s", truth.SHIFTS_S)
-def test_its_logs_alone_give_the_same_leaders(judged: dict[str, Any], shift_s: float, tmp_path: Path) -> None:
-    truth.assert_same_leaders(Path(judged["run"]), shift_s, tmp_path)
+def test_its_logs_alone_give_the_same_leaders(checked_run: dict[str, Any], shift_s: float, tmp_path: Path) -> None:
+    truth.assert_same_leaders(Path(checked_run["run"]), shift_s, tmp_path)
 
 
-def test_a_second_leader_that_is_forged_in_its_logs_is_found(judged: dict[str, Any], tmp_path: Path) -> None:
-    truth.assert_forgery_is_found(Path(judged["run"]), tmp_path)
+def test_a_second_leader_that_is_forged_in_its_logs_is_found(checked_run: dict[str, Any], tmp_path: Path) -> None:
+    truth.assert_forgery_is_found(Path(checked_run["run"]), tmp_path)

@@ -122,7 +122,7 @@ def test_a_plan_for_the_other_system_keeps_the_settings_that_both_have(system: s
 
 
 @pytest.mark.parametrize(("version", "interval_ms"), [("3.5.9", 60_000), ("3.6.2", 1000)])
-def test_a_release_that_ignores_the_notification_interval_keeps_its_own_bound(
+def test_a_release_that_ignores_the_notification_interval_keeps_its_own_deadline(
     version: str, interval_ms: int, tmp_path: Path
 ) -> None:
     server(tmp_path / "zookeeper.jar", version)

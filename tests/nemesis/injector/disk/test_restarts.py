@@ -132,7 +132,7 @@ def test_an_exit_is_ours_only_right_after_the_first_ignored_signal(trial: Trial,
 
 @pytest.mark.system
 @pytest.mark.parametrize(("then", "is_ours"), [("while True: os.rename('a', 'a')", True), ("1 / 0", False)])
-def test_a_server_with_another_tracer_is_excused_only_for_eintr(trial: Trial, then: str, is_ours: bool) -> None:
+def test_a_server_with_another_tracer_gets_an_allowance_only_for_eintr(trial: Trial, then: str, is_ours: bool) -> None:
     (trial.data / "a").touch()
     stopped = exit_of(trial, TIMER + then, "strace", "-o", "/dev/null")
     assert (bool(stopped["asked"]), "filter-failed" in trial.events) == (is_ours, is_ours), trial.output.read_text()

@@ -126,7 +126,7 @@ def test_every_way_to_sync_is_held_for_the_sum_of_the_delays(one: Ensemble, serv
 
 
 @pytest.mark.lab
-def test_a_fault_that_meets_no_sync_says_so_and_names_what_it_cannot_trap(one: Ensemble, server: Server) -> None:
+def test_a_fault_that_affects_no_sync_says_so_and_names_what_it_cannot_trap(one: Ensemble, server: Server) -> None:
     one.ask("n1", "syncs", fault="f1", delay_ms=HANG_MS)
     server.call("msync_async", "start_writing", "open_dsync")
     assert one.ask("n1", "undo", fault="f1") == {"syncs": 0, "untrapped": ["O_DSYNC"]}

@@ -42,7 +42,7 @@ def from_(three: Ensemble, host: str, **link: object) -> dict[str, object]:
     return dict.fromkeys(three.addresses[host], link)
 
 
-def test_a_one_way_cut_drops_what_comes_from_one_host_and_nothing_else(three: Ensemble, packets: Packets) -> None:
+def test_a_one_way_partition_drops_what_comes_from_one_host_and_nothing_else(three: Ensemble, packets: Packets) -> None:
     verified = three.ask("n1", "net", fault="f1", links=from_(three, "n2", drop=True))
     assert verified == {"rules": 1}
     assert packets.received("n2", "n1", 20) == []
@@ -54,7 +54,7 @@ def test_a_one_way_cut_drops_what_comes_from_one_host_and_nothing_else(three: En
 
 
 def test_a_partition_of_the_ensemble_is_applied_and_undone_by_its_requests(three: Ensemble, packets: Packets) -> None:
-    fault = Fault(id="f1", kind="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
+    fault = Fault(id="f1", type="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
     resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
     assert all(answer.ok for answer in answers.values())
@@ -182,10 +182,10 @@ def test_an_address_without_a_route_needs_no_queue(three: Ensemble, link: dict[s
     assert "there is no route to 10.66.0.11" in three.refused("n2", "net", fault="f2", links=apart)
 
 
-@pytest.mark.parametrize("kind", ["slow", "duplicate"])
-def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, kind: str) -> None:
-    params = {"bytes_per_s": 1000} if kind == "slow" else {"percent": 50}
-    fault = Fault("f1", kind, 0.0, 1.0, targets="leader", shape="mute", params=params)
+@pytest.mark.parametrize("fault_type", ["slow", "duplicate"])
+def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, fault_type: str) -> None:
+    params = {"bytes_per_s": 1000} if fault_type == "slow" else {"percent": 50}
+    fault = Fault("f1", fault_type, 0.0, 1.0, targets="leader", shape="mute", params=params)
     resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     request = resolved.requests(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
     assert three.refused("n2", **request) == "there is no route to 10.66.0.11"
@@ -447,7 +447,7 @@ def check_connection(three: Ensemble, source: str, port: int, works: bool, prefi
 @pytest.mark.slow
 @pytest.mark.usefixtures("listening")
 @pytest.mark.parametrize(
-    ("kind", "shape", "params"),
+    ("fault_type", "shape", "params"),
     [
         ("partition", "deaf", {}),
         ("partition", "mute", {}),
@@ -455,8 +455,10 @@ def check_connection(three: Ensemble, source: str, port: int, works: bool, prefi
         ("loss", "mute", {"percent": 100}),
     ],
 )
-def test_a_fault_with_a_port_spares_the_others(three: Ensemble, kind: str, shape: str, params: dict[str, int]) -> None:
-    fault = Fault("f1", kind, 0, 1, "leader", shape, {"port": 7124, **params})
+def test_a_fault_with_a_port_spares_the_others(
+    three: Ensemble, fault_type: str, shape: str, params: dict[str, int]
+) -> None:
+    fault = Fault("f1", fault_type, 0, 1, "leader", shape, {"port": 7124, **params})
     resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n1"), seed=1)
     assert resolved.effects == [{"degraded": resolved.grudge}]
     for answer in three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S).values():
@@ -467,7 +469,7 @@ def test_a_fault_with_a_port_spares_the_others(three: Ensemble, kind: str, shape
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("listening")
-def test_a_cut_of_clients_spares_peers_other_ports_and_one_user(three: Ensemble) -> None:
+def test_isolating_clients_spares_peers_other_ports_and_one_user(three: Ensemble) -> None:
     clients = {"ports": [7124], "spared": three.addresses["n2"]}
     as_nobody = "setpriv --reuid=nobody"
     three.ask("n1", "net", fault="f1", clients=clients | {"user": "nobody"})

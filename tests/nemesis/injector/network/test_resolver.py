@@ -1,4 +1,4 @@
-"""The resolver's answers, from a real socket (nemesis/injector/network/resolver.py).  test_names.py uses a host."""
+"""The resolver's answers on a real socket (nemesis/injector/network/resolver.py). test_dns_control.py uses a host."""
 
 from __future__ import annotations
 

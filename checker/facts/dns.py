@@ -1,0 +1,181 @@
+"""Wrong names, and the time that they may cost after they are right again (docs/checking.md, "Wrong names").
+
+The model.  While a host gets no answer or a wrong one for a name, its link to that name's host is gray
+(`checker.facts.faults`).  The end of the fault does not reach the process at once: a lookup may still wait, and a
+cache may still hold the answer.  That time is the *allowance*.  It follows from the run's `LookupTimes`:
+
+===============================  =======================================================================
+after                            the allowance is
+===============================  =======================================================================
+`nxdomain`, `servfail`           `negative_cache_s`
+`timeout`                        `timeout_s` + `negative_cache_s`
+`slow`                           the delay; as for `timeout` if one of the two tries may have given up
+`stale`                          `cache_s`
+a move, from the host's return   `cache_s`, even if the name followed at once or nobody looked it up
+===============================  =======================================================================
+
+The rules:
+
+1.  The bound of a wait grows by the time that the wait shares with an allowance.
+2.  It does so only if both the host that asked and the one that it looked up are among those that wait.  A leader
+    steps down by itself, so that bound never grows.
+3.  With a lease, the allowance is longer by the length of the fault: clients of a store back off.
+4.  The clock of a host's boot stands while it gets wrong answers, and during their allowance.
+
+Example: the bound is 11 s, and n3's resolver is silent until 20 s.  With glibc, all three must have converged by 41 s.
+If n3 is down, n1 and n2 have only their 11 s.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts.sizes import small_sum
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.schema import Lookups, LookupTimes, RunOp
+
+BACKOFF_MAX_NS: Final = 120 * 10**9
+"""The longest time between two retries of TCP (TCP_RTO_MAX), and of gRPC."""
+NAMED_MAX: Final = 3
+"""Maximum number of names, and of faults, in a sentence."""
+
+CACHED: Final = "cached"
+"""In place of an answer: the name was right, but the hosts may have remembered the old address."""
+
+
+def allowance_ns(lookups: Lookups | None, times: LookupTimes) -> int:
+    """Returns the allowance after these answers.  Without them, that is the longest of all.
+
+    >>> [allowance_ns(Lookups("slow", delay_s=delay_s), LookupTimes(10, 30, 10)) / 1e9 for delay_s in (2, 5)]
+    [2.0, 20.0]
+    """
+    failed_s = times.timeout_s + times.negative_cache_s
+    if lookups is None:
+        return round(max(failed_s, times.cache_s) * 1e9)
+    if lookups.answer == "slow" and lookups.delay_s is not None and 2 * lookups.delay_s < times.timeout_s:
+        return round(lookups.delay_s * 1e9)
+    at_once_s = {"nxdomain": times.negative_cache_s, "servfail": times.negative_cache_s, "stale": times.cache_s}
+    return round(at_once_s.get(lookups.answer, failed_s) * 1e9)
+
+
+class DnsFaultTime(NamedTuple):
+    """Names were wrong from `since` to `until`, and the allowance lasts until `over`.  Times are ns of the run."""
+
+    fault: Fault
+    asks: Mapping[str, list[str]]
+    """By host, the hosts whose names were wrong for it."""
+    lookups: Lookups | None
+    since: int
+    until: int
+    over: int
+    is_cached: bool = False
+    """Whether only caches were wrong, after a move."""
+
+    def concerns(self, hosts: Collection[str]) -> bool:
+        """Whether one of these hosts had a wrong name for one of them."""
+        return any(asker in hosts and any(host in hosts for host in named) for asker, named in self.asks.items())
+
+    def fields(self, hosts: Collection[str]) -> dict[str, Any]:
+        """Returns it as one of a violation's `faults`, as far as it concerns these hosts and met lookups."""
+        asks = {asker: [host for host in named if host in hosts] for asker, named in self.asks.items()}
+        asks = {asker: named for asker, named in asks.items() if asker in hosts and named}
+        lookups = msgspec.to_builtins(self.lookups) or {}
+        lookups |= {"answer": CACHED} if self.is_cached else {}
+        looked_up = {name for asker in asks for name in self.fault.looked_up.get(asker, ())}
+        if names := {name: host for name, host in lookups.get("names", {}).items() if name in looked_up}:
+            lookups["names"] = names
+        own = {"asked": asks, "lookups": lookups}
+        return {"fault": self.fault.name, "f": self.fault.f, "hosts": list(asks), "surely": False} | own
+
+
+@derived
+def fault_times(table: Table) -> list[DnsFaultTime]:
+    """Returns all times in which names were wrong, in the resolver or only in caches."""
+    return [one for fault in table.faults for one in (*_answers(fault, table.run), *_caches(fault, table.run))]
+
+
+def _answers(fault: Fault, run: RunOp) -> Iterator[DnsFaultTime]:
+    wrong = {fact: extent.may for fact, extent in fault.effects.items() if fact.kind in ("name", "names")}
+    if not wrong or small_sum([fault], run):
+        return
+    asks: dict[str, list[str]] = {}
+    for asker, host in sorted((fact.host, fact.peer or fact.host) for fact in wrong):
+        asks.setdefault(asker, []).append(host)
+    stated: list[Lookups] = [op.value.lookups for op in fault.ops if op.value.lookups and op.value.step != "stop"]
+    lookups = max(reversed(stated), key=lambda one: bool(one.names), default=None)
+    for since, until in union(wrong.values()):
+        backoff_ns = min(until - since, BACKOFF_MAX_NS) if run.lease else 0
+        over = min(FOREVER, until + allowance_ns(lookups, run.lookup_times) + backoff_ns)
+        yield DnsFaultTime(fault, asks, lookups, since, until, over)
+
+
+def _caches(fault: Fault, run: RunOp) -> Iterator[DnsFaultTime]:
+    moves = [op.value for op in fault.ops if op.value.step == "start" and op.value.moved]
+    if not moves or not run.lookup_times.cache_s:
+        return
+    asks = {asker: [host for host in moves[-1].moved if host != asker] for asker in run.ensemble}
+    for back in [op.time for op in fault.ops if op.type == "ok" and op.value.step != "start"][:1]:
+        over = back + round(run.lookup_times.cache_s * 1e9)
+        yield DnsFaultTime(fault, asks, moves[-1].lookups, back, back, over, is_cached=True)
+
+
+@derived
+def allowances(table: Table, hosts: frozenset[str]) -> Intervals:
+    """Returns the times by which the bound of a wait of these hosts grows."""
+    return Intervals((one.until, one.over) for one in fault_times(table.root) if len(hosts) > 1 and one.concerns(hosts))
+
+
+def hindered(table: Table, host: str) -> Intervals:
+    """Returns when a server that boots may have waited for a lookup.  A new process has no cache."""
+    return Intervals((one.since, one.over) for one in fault_times(table.root) if host in one.asks and not one.is_cached)
+
+
+def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list[dict[str, Any]]:
+    """Returns the faults of names that concerned these hosts between these times, as a violation's `faults`."""
+    during = [one for one in fault_times(table.root) if one.since <= until and one.over >= since]
+    by_fault: dict[str, dict[str, Any]] = {}
+    for one in sorted(during, key=lambda one: (one.is_cached, -one.until)):
+        if one.concerns(hosts):
+            by_fault.setdefault(one.fault.name, one.fields(hosts))
+    return list(by_fault.values())
+
+
+def describe(faults: Iterable[Mapping[str, Any]]) -> str:
+    """Says who asked for which name, and what they got, for those of a violation's `faults` that concern names.
+
+    >>> lookups = {"answer": "stale", "names": {"n3.lab": "n3"}, "addresses": {"n3.lab": "10.0.0.3"}}
+    >>> describe([{"fault": "f1", "f": "dns", "asked": {"n2": ["n3"]}, "lookups": lookups}])
+    'n2 got a stale address for n3.lab (10.0.0.3) from dns f1'
+    """
+    clauses = [_describe(fault) for fault in faults if "asked" in fault]
+    if len(clauses) > NAMED_MAX:
+        clauses[NAMED_MAX:] = [f"and {len(clauses) - NAMED_MAX} more"]
+    return "; ".join(clauses)
+
+
+def _describe(fault: Mapping[str, Any]) -> str:
+    lookups, hosts = fault["lookups"], {host for named in fault["asked"].values() for host in named}
+    names = [name for name, host in lookups.get("names", {}).items() if host in hosts]
+    shown = [_with_address(name, lookups) for name in names] or sorted(hosts)
+    if len(shown) > NAMED_MAX:
+        shown[NAMED_MAX - 1 :] = [plural(len(shown) - NAMED_MAX + 1, "more name")]
+    got = {
+        "nxdomain": 'got "no such name"',
+        "servfail": "got a server failure",
+        "timeout": "got no answer",
+        "slow": f"got answers {lookups.get('delay_s') or 0:g} s late",
+        "stale": "got a stale address",
+        CACHED: "may have kept the old address",
+    }.get(lookups.get("answer", ""), "got a wrong answer")
+    return f"{join_with_and(list(fault['asked']))} {got} for {join_with_and(shown)} from {fault['f']} {fault['fault']}"
+
+
+def _with_address(name: str, lookups: Mapping[str, Any]) -> str:
+    address, owner = lookups.get("addresses", {}).get(name), lookups.get("owners", {}).get(name)
+    return name if not address else f"{name} ({address}, now {owner}'s)" if owner else f"{name} ({address})"

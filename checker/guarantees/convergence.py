@@ -1,0 +1,428 @@
+"""Promise `convergence`: a healthy majority has one leader within a stated bound (docs/checking.md, "convergence").
+
+This is the liveness that ZAB and Raft promise to a connected majority (sections 2 and 5.6 of the Raft paper), with a
+deadline.  `checker.waits` measures it:
+
+    due     while the healthy majority stays the same (`checker.facts.conditions`)
+    met     while one member leads, and the others follow it
+
+    due       |------------------ n1, n2, n3 ---------------------|
+    met              |====================|             |=========|
+    waits     |<---->|                    |<----------->|
+
+The rules:
+
+1.  The mild reading has a duty only where the majority is certain, and takes every role that may hold.  The harsh one
+    takes the sure roles, both with and without the faults that are in doubt.
+2.  A *brief* leadership only stops the clock.  It ends within the time of failure detection, with no write
+    acknowledged, and neither a fault nor the end of the run cut it short.  The same holds for a replica that follows a
+    lasting primary so briefly, whatever that acknowledges: one that has diverged does, each time that it tries.
+3.  A run is valid only if each server booted within `boot_s`, and the majority converged in both recovery phases.
+4.  Where the settings rule out a failover, no retry can succeed.  The bound then covers only a first attempt.
+
+The waits beside something gray belong to `gray-failures`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from onethrone.checker import account, dns_outages, failovers, gray_faults, reported_errors, witnesses
+from onethrone.checker.facts import dns, replicas, sizes, writes
+from onethrone.checker.facts.conditions import (
+    Majority,
+    PrimaryConditions,
+    certain_majority,
+    conditions,
+    converged,
+    expected_majority,
+    parties,
+)
+from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, View
+from onethrone.checker.facts.intervals import Intervals, Span
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.findings import Findings
+from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.schema import RunOp
+from onethrone.checker.waits import Duty, Measurement, Wait, measure
+from onethrone.checker.wording import GuaranteeSummary, Phrases
+
+RECOVERY_PHASES: Final = {
+    "majority": "the run never showed majority recovery (a healthy majority with one leader while faults remain)",
+    "everyone": "the run never showed full recovery (all voters with one leader after all faults ended)",
+}
+"""The two phases that end a run, each with the reason to give if no convergence was seen in it."""
+FIRST_ATTEMPT_NS: Final = 30_000_000_000
+"""Time for a first attempt at a failover, after the loss was noticed.  It would show that a setting was misread."""
+
+
+def check(table: Table) -> Result:
+    """Judges the times in which a healthy majority was apart, the boots, and the recovery phases."""
+    findings = Findings(table, GUARANTEE.name)
+    stats, reasons = check_waits(table, findings, NO_LEADER, is_gray=False)
+    stats |= {"failovers": failovers.among_servers(table), **account.stats(table)}
+    untested = "" if stats["proving"] else "no healthy majority lasted long enough to elect a leader"
+    result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
+    result.dns_outages = list(dns_outages.of_leaders(table))
+    return result
+
+
+def check_waits(
+    table: Table, findings: Findings, kind: ViolationType, is_gray: bool
+) -> tuple[dict[str, Any], list[Reason]]:
+    """Adds the overdue waits that were beside something gray, or the others.  Returns their stats and their doubts."""
+    waits, unclear = measured(table)
+    own = Measurement(
+        [wait for wait in waits if _is_gray(table, wait) == is_gray],
+        [(wait, uncertainty) for wait, uncertainty in unclear if _is_gray(table, wait) == is_gray],
+    )
+    for wait in own.overdue:
+        _report_violation(table, findings, kind, wait)
+    duties = [duty for duty in mild_duties(table) if _is_gray(table, duty) == is_gray]
+    proving = sum(bool(duty.met or duty.paused) or duty.until - duty.since > duty.deadline_ns for duty in duties)
+    stats = {
+        "deadline_s": seconds(table.run.convergence_ns),
+        "windows": len(duties),
+        "proving": proving,
+        "short": len(duties) - proving,
+        "longest_without_leader_s": own.longest_s,
+    }
+    return stats, own.reasons("had no common leader")
+
+
+def _is_gray(table: Table, span: Wait | Duty) -> bool:
+    parts = certain_majority(table).within(span.since, span.until)
+    return any(majority.is_gray for _, _, majority in parts if majority)
+
+
+# ---- the two readings ------------------------------------------------------------------------------------------------
+
+
+@derived
+def measured(table: Table) -> Measurement:
+    """Returns the waits for a leader, beside something gray or not."""
+    return measure(table, mild_duties(table), [*_harsh_duties(table, "sure"), *_harsh_duties(table, "may")])
+
+
+@derived
+def mild_duties(table: Table) -> list[Duty]:
+    """Returns the times in which a majority surely had to have a leader."""
+    duties = []
+    for since, until, majority in certain_majority(table).within(table.started_at, table.stopping_at):
+        if majority:
+            duty = _duty(table, majority, since, until, "sure", "may")
+            long = [gap for gap in duty.met.gaps(since, until) if gap[1] - gap[0] > duty.deadline_ns]
+            uncertainties = [
+                uncertainty for gap in long for uncertainty in witnesses.of_a_leader(table, majority, *gap)
+            ]
+            duties.append(
+                duty._replace(uncertainties=[*uncertainties, *gray_faults.uncertainties(table, majority, since, until)])
+            )
+    return duties
+
+
+def _harsh_duties(table: Table, faults: View) -> Iterator[Duty]:
+    for since, until, majority in expected_majority(table, faults).within(table.started_at, table.stopping_at):
+        if majority and until - since > deadline_ns(table.run, majority):
+            yield _duty(table, majority, since, until, faults, "sure")
+
+
+def _duty(table: Table, majority: Majority, since: int, until: int, faults: View, roles: View) -> Duty:
+    led = converged(table, faults, roles).within(since, until)
+    brief = Intervals(span for span in led if since < span[0] and span[1] < until and _is_brief(table, roles, *span))
+    return Duty(majority.hosts, since, until, deadline_ns(table.run, majority), led - brief, brief)
+
+
+def deadline_ns(run: RunOp, majority: Majority | None) -> int:
+    """Returns for how long this majority may have no leader, by rule 4."""
+    if majority and majority.is_ruled_out:
+        return min(run.convergence_ns, 2 * run.detection_ns + FIRST_ATTEMPT_NS)
+    return run.convergence_ns
+
+
+def _is_brief(table: Table, view: View, since: int, until: int) -> bool:
+    lasting_at = since + table.run.detection_ns
+    return not (
+        until >= lasting_at
+        or (writes.served(table).touches(since, lasting_at) and not _primary_stays(table, since, until))
+        or _interventions(table.root, view).touches(since, until)
+    )
+
+
+def _primary_stays(table: Table, since: int, until: int) -> bool:
+    """Whether a primary led before this span, and after it."""
+    primary = replicas.primaries(table).at(since) if table.run.replication else ""
+    return bool(primary) and not table.when("leads", of=primary).recorded.gaps(since - 1, until + 1)
+
+
+@derived
+def _interventions(table: Table, view: View) -> Intervals:
+    """When the run itself ended leaderships.  That is sure only for a verified fault, and for at most one bound."""
+    starts = [
+        (step.first.time, step.answer.time + 1 if step.answer else fault.until)
+        for fault in table.faults
+        if not fault.had_no_effect and (sizes.large_effects(table, fault) or not fault.effects)
+        for step in fault.steps
+        if step.first.value.step == "start" and step.outcome != "fail" and (view == "may" or fault.started)
+    ]
+    if view == "sure":
+        starts = [(max(since, until - table.run.convergence_ns), until) for since, until in starts]
+    return Intervals([*starts, (table.shutdown_at, table.shutdown_at + 1)])
+
+
+# ---- boots and recoveries --------------------------------------------------------------------------------------------
+
+
+def boots(table: Table, host: str) -> Iterator[Intervals]:
+    """Yields, for each boot of a server, the time that counts against `boot_s`."""
+    explained = table.when(*ON_HOSTS, "unknown", "outsider", of=host).sure | dns.hindered(table, host)
+    for span in table.when("booting", of=host).recorded.within(table.started_at, table.stopping_at):
+        yield Intervals(explained.gaps(*span)) - _gave_up(table, host)
+
+
+@derived
+def _gave_up(table: Table, host: str) -> Intervals:
+    """When a server has not rejoined with the data that a fault or a failover left it.  Nothing says that it must."""
+    damaged = table.when("recovering", of=host).sure & table.when("changed", of=host).sure
+    return damaged | table.when("diverged", of=host).sure
+
+
+def _slow_boots(table: Table) -> Iterator[Reason]:
+    deadline = f"bound {seconds(table.run.boot_deadline_ns)} s"
+    for host in table.run.ensemble if table.group is None else table.run.voters:
+        boot_ns = max((boot.length_ns for boot in boots(table, host)), default=0)
+        if boot_ns > table.run.boot_deadline_ns:
+            yield Reason(
+                "slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({deadline})", (host,)
+            )
+
+
+def has_recovered(table: Table, phase: str) -> bool:
+    """Whether a majority was seen to converge in this recovery phase, after the last fault that started in it."""
+    return any(not starved for starved in _recoveries(table, phase)) or _is_spared(table, phase)
+
+
+def _is_spared(table: Table, phase: str) -> bool:
+    """Whether a primary had nothing to show.  No schedule knows which replica is stale, or is the standby."""
+    if phase != "majority" or table.run.replication is None:
+        return False
+    ends = [until - 1 for _, until in _after_last_fault(table, phase)]
+    majorities = [(conditions(table, "may").at(time).expected, time) for time in ends]  # the healing may have begun
+    return any(not one or (one.gray and time in converged(table, "may", "may")) for one, time in majorities)
+
+
+def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:
+    """Yields, for each such time, the members whose reports prove nothing, since they were starved all along."""
+    for since, until in _after_last_fault(table, phase):
+        for start, end, majority in certain_majority(table).within(since, until):
+            if majority is None or majority.gray:
+                continue
+            seen = converged(table, "recorded", "recorded").within(start, end) - table.when("unanswered").may
+            seen -= table.when("assumed", of=majority.hosts).recorded
+            for host in majority.hosts - majority.undecided:  # even a stalled one
+                seen &= table.when("joined", of=host).recorded
+            if phase == "everyone":
+                seen -= table.when(*EFFECTS, "changing").may
+                for host in conditions(table, "sure").at(end - 1).voters - majority.hosts:
+                    seen &= _gave_up(table, host)
+            for _, last in seen:
+                members = sorted(majority.hosts) if phase == "everyone" else []
+                yield [host for host in members if not table.when("starved", of=host).recorded.gaps(since, last)]
+
+
+def _after_last_fault(table: Table, phase: str) -> Iterator[Span]:
+    starts = [op for fault in table.faults for op in fault.ops if (op.type, op.value.step) == ("invoke", "start")]
+    starts += [op for op in table.ops("reconfigure", "repaired") if op.type == "invoke" or op.f == "repaired"]
+    for since, until, name in table.phases:
+        if name == phase:
+            began = min(since, until - 1)  # a simulated phase can take no time
+            yield max([began, *(op.time for op in starts if since <= op.time < until)]), until
+
+
+def _missing_recoveries(table: Table) -> Iterator[Reason]:
+    for phase, message in RECOVERY_PHASES.items():
+        if not has_recovered(table, phase):
+            for hosts in list(_recoveries(table, phase))[-1:]:
+                yield Reason(
+                    "starved", f"{', '.join(hosts)} ran short of CPU time throughout full recovery", tuple(hosts)
+                )
+            yield Reason("no-recovery", message)
+
+
+# ---- a violation in words --------------------------------------------------------------------------------------------
+
+
+def _report_violation(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -> None:
+    time, duty, members = wait.overdue_at, wait.duty, sorted(wait.duty.hosts, key=table.run.sid)
+    now, gray = conditions(table, "sure").at(time), gray_faults.beside(table, wait)
+    is_apart = now.majority is not None and not now.majority.gray
+    leading = [host for host in members if time in table.when("established", of=host).recorded]
+    if is_apart:
+        roles = _describe_members(table, members, leading, time)
+    else:
+        roles = _describe(table, sorted(now.voters, key=table.run.sid), time)
+    lack = "common leader" if is_apart else "leader"
+    if brief := sum(not _primary_stays(table, *span) for span in duty.paused.overlapping(wait.since, wait.until)):
+        lack, roles = (
+            "lasting leader",
+            f"{plural(brief, 'leader')} fell within {seconds(table.run.detection_ns)} s; {roles}",
+        )
+    failover = _failover_numbers(now, duty.hosts) if isinstance(now, PrimaryConditions) else {}
+    lost = now.majority.primary if "eligible" in failover and now.majority else None
+    outage = f"nobody replaced {lost}" if lost else f"{', '.join(members)} had no {lack}"
+    roles = _describe(table, members, time) if lost else roles
+    if obstacle := describe_obstacle(failover):
+        roles += f"; the settings rule out every failover: {obstacle}"
+    for host in members if table.run.replication else ():
+        if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
+            roles += f"; {host} kept reporting {reported_errors.quote(errors)}"
+    edges = table.ops_around(wait.since, wait.until)
+    message = (
+        f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
+        f"{seconds(wait.until - wait.since)} s "
+        f"({_ending(table, wait)}; {wait.describe_deadline()}; from op {edges[0]}): {roles}"
+    )
+    ops = [*edges, *(report.index for host in members if (report := table.report_at(host, time)))]
+    numbers = {
+        "brief_leaders": brief or None,
+        "leaders": len(leading) or None,
+        "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
+    }
+    findings.add_wait(kind, message, ops, wait, gray, **numbers, **failover).leader = lost
+
+
+def _failover_numbers(now: PrimaryConditions, hosts: frozenset[str]) -> dict[str, int]:
+    """Those of a wait for a promotion; or else how many replicas have to follow."""
+    if not now.primary or now.primary in hosts:
+        return {"replicas": len(hosts) - 1}
+    coordinators = {
+        "coordinators": len(now.rules.coordinators - {now.primary}),
+        "coordinators_needed": now.rules.coordinators_needed,
+    }
+    return {"eligible": len(hosts.difference(now.settings.ineligible))} | (
+        coordinators if now.lacks_coordinators else {}
+    )
+
+
+def describe_obstacle(numbers: Mapping[str, float]) -> str:
+    """Returns which settings rule out every failover, given the numbers of a violation; or nothing."""
+    if "coordinators_needed" in numbers:
+        left = plural(int(numbers["coordinators"]), "coordinator")
+        return f"a quorum of {numbers['coordinators_needed']} with only {left} left"
+    return "no replica may be promoted" if numbers.get("eligible") == 0 else ""
+
+
+def _was_elected(table: Table, wait: Wait) -> bool:
+    """A promotion ends the duty of the replicas."""
+    promotions = (since for _, extent in table.rows("primary") for since, _ in extent.sure)
+    return wait.until in wait.duty.met or wait.until in promotions
+
+
+def _ending(table: Table, wait: Wait) -> str:
+    if _was_elected(table, wait):
+        return "until one was elected"
+    if wait.until == table.checked_until:
+        return "until the history ended"
+    return "until the majority changed" if wait.until == wait.duty.until else "and longer"
+
+
+def _describe_members(table: Table, members: list[str], leading: list[str], time: int) -> str:
+    if len(leading) != 1:
+        head = f"{len(leading)} of them lead" if leading else "none of them leads"
+        return f"{head}: {_describe(table, members, time)}"
+    followers = dict(parties(table, "recorded").at(time)).get(leading[0], frozenset(leading))
+    others = [host for host in members if host not in followers and time not in table.when("undecided", of=host).may]
+    states = _describe(table, others, time)
+    return f"{_describe(table, leading, time)}, but {', '.join(others)} did not follow it ({states})"
+
+
+def _describe(table: Table, hosts: Iterable[str], time: int) -> str:
+    """Servers, grouped by state: "n1, n2 are LOOKING; n3 is down"."""
+    by_state: dict[str, list[str]] = {}
+    for host in hosts:
+        by_state.setdefault(_describe_state(table, host, time), []).append(host)
+    return "; ".join(f"{', '.join(own)} {'is' if len(own) == 1 else 'are'} {state}" for state, own in by_state.items())
+
+
+def _describe_state(table: Table, host: str, time: int) -> str:
+    report, words = table.report_at(host, time), table.run.words
+    if time in table.when("stopped", of=host).recorded:
+        return "down"
+    if report is None or report.f != "state" or time in table.when("booting", of=host).recorded:
+        return "in an unknown state"
+    state = report.value
+    text = words.role(state.role)
+    if state.role in ("FOLLOWING", "OBSERVING") and state.leader is not None:
+        text += f" {table.run.host(state.leader)}"
+    if state.epoch is not None:
+        text += f" in {words.epoch} {state.epoch}"
+    return text if state.phase in (None, "broadcast", "election") else f"{text} ({state.phase})"
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _no_leader(of: Phrases) -> str:
+    if obstacle := describe_obstacle(of.worst.numbers):
+        return f"No {of.words.leader} for {of.duration}, since the settings rule out a failover: {obstacle}"
+    if "eligible" in of.worst.numbers:
+        return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
+    if "replicas" in of.worst.numbers and of.worst.numbers.get("leaders") == 1:
+        return f"A healthy replica did not follow the {of.words.leader} for {of.duration}"
+    common = "common " if of.worst.numbers.get("leaders") else ""
+    common = "lasting " if of.worst.numbers.get("brief_leaders") else common
+    return f"No {common}{of.words.leader} for {of.duration} with a healthy majority"
+
+
+def _held(summary: GuaranteeSummary) -> str:
+    deadline_s = summary.result.stats["deadline_s"]
+    return f"every healthy majority had a {summary.words.leader} within the bound of {deadline_s} s"
+
+
+def _went_without_leader(result: Result) -> bool:
+    """A system that does not claim the promise may report no followers.  That alone does not break it."""
+    stats = result.stats
+    if "longest_boot_s" not in stats:  # it never had a leader
+        return True
+    return bool(max(stats["longest_boot_s"], stats["longest_leaderless_s"]) > stats["deadline_s"])
+
+
+NO_LEADER = ViolationType(
+    code="no-leader",
+    severity="medium",
+    title="a healthy majority had no common leader",
+    impact=_no_leader,
+    rank=10,
+    extent=by_number("duration_s"),
+    data_fault_rule="outage",
+)
+
+
+GUARANTEE = Guarantee(
+    name="convergence",
+    statement="A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
+    category="liveness",
+    check=check,
+    violation_types=(NO_LEADER,),
+    needs=("deadlines",),
+    deadline=DeadlineSpec("convergence_s", longest_stat="longest_without_leader_s"),
+    warns_if_unenforced=_went_without_leader,
+    stat_labels={
+        "deadline_s": "time bound",
+        "windows": "periods with a connected majority",
+        "proving": "periods that tested it",
+        "short": "periods too short to tell",
+        "longest_without_leader_s": "longest wait that counted against the bound",
+        **account.LABELS,
+        "led_s": "time with a leader",
+        "waiting_s": "time waiting to agree",
+        "faulted_s": "time in which faults left no majority",
+        "explained_s": "time excused by slow hosts",
+        "unobserved_s": "time not observed",
+    },
+    condition="no common {leader}",
+    held=_held,
+)

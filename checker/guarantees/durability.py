@@ -1,0 +1,326 @@
+"""Promise `durability`: a value that was acknowledged, or read as committed, is in every final read.
+
+It follows from ZAB's and Raft's promise that a committed entry survives every change of leader.  `checker.facts.values`
+defines the terms (docs/checking.md, "durability").
+
+The rules:
+
+1.  No value is lost on any server.
+2.  No read returns a value whose create ended as `fail`.  With `dirty_reads`, that holds only for later final reads.
+3.  No read returns a value that nobody had tried to create, or another value than it asked for.
+4.  It is unknown if no write was acknowledged, or if a voter has no final read.  With `leader_reads` a voter may refuse
+    (`fail`), provided that exactly one server answered.  One that never rejoined after a data fault needs none.
+5.  It is tested only by writes that were acknowledged during a fault, or just before one.
+6.  No final read lists a value twice.  A client may also repeat values, as when its pages overlap.  So this is proof
+    only if most of those writes may have been retried: they got no answer, or a late one.  Otherwise it is unknown.
+7.  With `replication`, only the primary's final read counts, and it may lack as much as `schema.Deadlines` allows
+    (`checker.failover_cost`).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from statistics import median
+from typing import Any, Final
+
+from onethrone.checker import account, failover_cost
+from onethrone.checker.facts import replicas, values, writes
+from onethrone.checker.facts.fact import Proof
+from onethrone.checker.facts.forgetting import impact
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.values import LISTED_MAX, Loss
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Reason, Result
+from onethrone.checker.wording import GuaranteeSummary, Phrases
+
+FRESH_NS: Final = 5_000_000_000
+"""A write meets a fault that begins this soon after it.  It may still be only in memory: ext4 commits every 5 s."""
+PROVEN_MAX: Final = 10
+"""Maximum number of lost values for which a violation also names the ops that committed them."""
+LATE_FACTOR: Final = 10
+"""An acknowledgement is late if it took more than this many times the median."""
+UNEXPOSED: Final = f"no write was acknowledged during a fault, or in the {FRESH_NS / 1e9:g} s before one"
+
+
+def check(table: Table) -> Result:
+    """Judges what reads returned, and what the final ones lack."""
+    findings, known = Findings(table, GUARANTEE.name), values.of(table)
+    for are_fault_impact in (False, True):
+        (_add_primary_loss if table.run.replication else _add_losses)(
+            table, findings, list(_losses(table, are_fault_impact))
+        )
+    _add_bad_reads(table, findings)
+    _add_duplicates(table, findings)
+    reasons = [*([] if known.acknowledged else [writes.none_acknowledged(table.written)]), *_unread(table)]
+    exposed = values.count_exposed(table, known.acknowledged.values(), before_ns=FRESH_NS)
+    stats: dict[str, Any] = {
+        "creates": len(known.tried),
+        "acknowledged": len(known.acknowledged),
+        "exposed_to_fault": exposed,
+        "reads": known.answered,
+        "servers_read_at_the_end": values.read_at_the_end(table),
+    }
+    if table.run.replication and failover_cost.is_counted(table):
+        stats["lost"] = len({value for loss in failover_cost.losses(table) for value in loss.values})
+    if dirty := values.dirty(table):
+        stats["dirty_reads"] = len(dirty)
+    return findings.result(stats | account.write_stats(table.written), reasons, "" if exposed or reasons else UNEXPOSED)
+
+
+def _losses(table: Table, are_fault_impact: bool) -> Iterator[Loss]:
+    """Yields the part of each loss that data faults explain, or else the rest."""
+    for read, lost in failover_cost.losses(table) if table.run.replication else values.losses(table):
+        if part := [value for value in lost if bool(impact.causes_of_loss(table, read, value)) == are_fault_impact]:
+            yield Loss(read, part)
+
+
+def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
+    known = values.of(table)
+    in_all = {value for loss in losses for value in loss.values}
+    reads_differ = all(len(loss.values) < len(in_all) for loss in losses)
+    lacking = {read.server: set(lost) for read, lost in values.losses(table)}
+    lost_everywhere = in_all.intersection(*(lacking.get(host, ()) for host in values.read_at_the_end(table)))
+    for read, lost in losses:
+        proofs = [ops.get(value) for value in lost[:PROVEN_MAX] for ops in (known.commits, known.acknowledged)]
+        finding = findings.new(
+            LOST_WRITE,
+            f"{len(lost)} committed value{'s are' if len(lost) > 1 else ' is'} lost on {read.server}: "
+            f"{_listed(lost, len(lost))} (acknowledged or read before, not in the final read, op {read.index})",
+            [op.index for op in (read, *proofs) if op],
+            [str(read.server)],
+            read.time,
+            lost=len(lost),
+            first=lost[0],
+            only_read=len(set(lost).difference(known.acknowledged)) or None,
+            acknowledged=len(known.acknowledged),
+            diverged=int(2 * len(lost_everywhere) <= len(in_all)) or None,
+            lost_in_all=len(in_all) if reads_differ else None,
+            only_read_in_all=len(in_all.difference(known.acknowledged)) if reads_differ else None,
+        )
+        causes = {cause for value in lost for cause in impact.causes_of_loss(table, read, value)}
+        findings.append(finding, ["presence"], causes=causes)
+
+
+def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> None:
+    """Applies rule 7.  The proof has the longest window, and the next write that lasted: its server lacked them."""
+    known, deadlines, lost = values.of(table), table.run.deadlines, {value for loss in losses for value in loss.values}
+    if not (windows := failover_cost.windows(table, lost)) or table.run.replication is None:
+        return
+    window, read = max(windows, key=lambda one: one.length_s), losses[-1].read
+    limits = {
+        "lost_writes": (len(lost), deadlines.lost_writes),
+        "lost_writes_s": (window.length_s, deadlines.lost_writes_s),
+    }
+    stated = {name: pair for name, pair in limits.items() if pair[1] is not None}
+    if stated and all(size <= (limit or 0) for size, limit in stated.values()):
+        return
+    direct = [ok for ok in window.acknowledgements if ok.server]  # a write through a proxy does not show who lost it
+    first, last = window.acknowledgements[0], (direct or window.acknowledgements)[-1]
+    kept, advice = (
+        failover_cost.next_kept(table, window, lost),
+        failover_cost.advice(table.run.replication.loss_setting),
+    )
+    advice = failover_cost.OWN_LOSS if failover_cost.is_own_loss(table, window, lost) else advice
+    limit = "".join(f"; the limit is {name} = {limit:g}" for name, (_, limit) in stated.items())
+    message = (
+        f"the final read of the {table.run.words.leader} {read.server} (op {read.index}) lacks "
+        f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}"
+        f"{advice}{limit}"
+    )
+    numbers = {"lost": len(lost), "acknowledged": len(known.acknowledged), "first": first.value, "last": last.value}
+    numbers |= {"windows": len(windows), "window_s": window.length_s, "next_kept": kept and kept.value}
+    numbers["diverged"] = int(failover_cost.has_diverged(table, lost)) or None
+    ops = [op.index for op in (read, first, last, kept) if op]
+    causes = {cause for value in lost for cause in impact.causes_of_loss(table, read, value)}
+    finding = findings.new(LOST_WRITE, message, ops, [str(read.server)], read.time, **numbers)
+    findings.append(finding, ["presence"], causes=causes)
+
+
+def _add_bad_reads(table: Table, findings: Findings) -> None:
+    def add(kind: ViolationType, text: str, op: Op, total: int, first: int, *rests_on: Proof) -> None:
+        message, servers = f"{text} (op {op.index})", [op.server] if op.server else []
+        findings.add(kind, message, [op.index], servers, op.time, rests_on=rests_on, values=total, first=first)
+
+    for op, failed in _aborted(table):
+        subject = f"{_listed(failed, len(failed))} {'was' if len(failed) == 1 else 'were'}"
+        add(ABORTED_READ, f"{subject} read although the write had definitely failed", op, len(failed), failed[0])
+    for op in values.of(table).mixed_up:
+        add(GARBAGE_READ, f"a read of {op.value[0]} returned {op.value[1]}", op, 1, op.value[1])
+    for op, total, sample in values.of(table).phantoms:
+        text = f"a read returned values that no client wrote: {_listed(sample, total)}"
+        has_failed = not table.run.dirty_reads and any(value in values.of(table).failed for value in sample)
+        add(GARBAGE_READ, text, op, total, sample[0], "presence" if has_failed else "lines")  # no lost line undoes that
+
+
+def _add_duplicates(table: Table, findings: Findings) -> None:
+    known = values.of(table)
+    for read, repeated in values.repeats(table):
+        took_ns = {value: ok.time - known.tried[value].time for value, ok in known.acknowledged.items()}
+        late_ns = LATE_FACTOR * median(took_ns.values() or [0])
+        retried = [value for value in repeated if took_ns.get(value, FOREVER) > late_ns]
+        write = known.tried[(retried or repeated)[0]]
+        message = (
+            f"{read.server} lists {plural(len(repeated), 'value')} more than once, although each write was sent once: "
+            f"{_listed(repeated, len(repeated))} (op {read.index})"
+        )
+        ops, numbers = [write.index, read.index], {"values": len(repeated), "first": write.value}
+        finding = findings.new(DUPLICATE_WRITE, message, ops, [str(read.server)], read.time, **numbers)
+        uncertainty = Reason(
+            "repeated-values", "the writes were acknowledged promptly, so read_all may just repeat them"
+        )
+        causes = impact.causes_of_disorder(table, [read], write.time)
+        findings.append(finding, ["presence"], None if 2 * len(retried) > len(repeated) else uncertainty, causes)
+
+
+def _aborted(table: Table) -> Iterator[tuple[Op, list[int]]]:
+    """Yields each op that completes a proof against rule 2, which is a read or the `fail` after it, and the values."""
+    known = values.of(table)
+    ops, proven = {}, defaultdict(list)
+    for value in sorted(known.failed.keys() & known.commits.keys()):
+        fail = known.failed[value]
+        if table.run.dirty_reads:
+            reads = (read.answer for read in values.final_reads(table) if value in read.values)
+            proofs = [read for read in reads if read.type == "ok" and read.index > fail.index]
+        else:
+            proofs = [max(fail, known.commits[value], key=lambda op: op.index)]
+        for op in proofs:
+            ops[op.index] = op
+            proven[op.index].append(value)
+    return ((ops[index], proven[index]) for index in sorted(ops))
+
+
+def _unread(table: Table) -> Iterator[Reason]:
+    """Yields the reason for unknown if final reads are missing."""
+    read = values.read_at_the_end(table)
+    answers = {host: reads[-1].answer for host, reads in values.last_reads(table).items()}
+    exempt = {*read, *impact.never_rejoined(table.written), *table.hosts("undecided", FOREVER - 1)}
+    exempt.update(table.run.without_data)
+    if len(read) == 1 and table.run.leader_reads:
+        exempt |= {host for host, answer in answers.items() if answer.type == "fail"}
+    unread = [host for host in table.hosts("voter", FOREVER - 1) if host not in exempt]
+    if table.run.replication:
+        unread = [] if failover_cost.is_counted(table) else [replicas.primaries(table).at(table.shutdown_at)]
+    cause = next((f"; on {host}: {op.error}" for host in unread if (op := answers.get(host)) and op.error), "")
+    if not read:
+        yield Reason("no-final-read", f"there is no final read (a read-all during or after full recovery){cause}")
+    elif unread:
+        yield Reason("no-final-read", f"no final read of {', '.join(unread)}{cause}", tuple(unread))
+
+
+def _listed(first_values: list[int], total: int) -> str:
+    """Formats the first of `total` sorted values: "1-3, 7"."""
+    runs = values.as_ranges(first_values[:LISTED_MAX])
+    text = ", ".join(f"{first}" if first == end - 1 else f"{first}-{end - 1}" for first, end in runs)
+    return f"{text}, ..." if total > LISTED_MAX else text
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _lost_writes(of: Phrases) -> str:
+    """What any final read lacks.  The servers diverged if at least half of it is still on some server."""
+    numbers = of.worst.numbers
+    if "window_s" in numbers:
+        lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
+        parts = failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
+        return "".join(parts)
+    only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
+    acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
+    verb = "Lost"
+    if any("diverged" in violation.numbers for violation in of.violations):
+        verb = f"The servers diverged; {of.servers} lacks" if len(of.hosts) == 1 else "The servers diverged, and lack"
+    if only_read and not acknowledged:
+        return f"{verb} {plural(only_read, 'write')} that clients had read"
+    more = f", and {only_read:,} more that clients had read" if only_read else ""
+    return f"{verb} {acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}{more}"
+
+
+def _values_read(of: Phrases) -> str:
+    """Counts each value once, although many reads may have returned it."""
+    by_first = {violation.numbers.get("first"): int(violation.numbers.get("values", 1)) for violation in of.violations}
+    return plural(sum(by_first.values()), "value")
+
+
+def _held(summary: GuaranteeSummary) -> str:
+    stats = summary.result.stats
+    values = plural(stats["acknowledged"], "acknowledged value")
+    if "lost" in stats:  # the headline says how many
+        return f"{stats['exposed_to_fault']:,} of {values} met a fault"
+    return f"none of {values} was lost ({stats['exposed_to_fault']:,} met a fault)"
+
+
+def _unharmed(summary: GuaranteeSummary) -> str:
+    is_said = summary.is_violated("linearizable") or "lost" in summary.result.stats
+    return "" if is_said else "No acknowledged write was lost."
+
+
+def _dirty_reads(summary: GuaranteeSummary) -> str:
+    if not (count := summary.result.stats.get("dirty_reads")):
+        return ""
+    return f"Dirty reads: clients read {plural(count, 'unacknowledged value')} that later vanished."
+
+
+LOST_WRITE = ViolationType(
+    code="lost-write",
+    severity="critical",
+    title="committed values were lost",
+    impact=_lost_writes,
+    rank=10,
+    extent=by_number("lost"),
+)
+
+ABORTED_READ = ViolationType(
+    code="aborted-read",
+    severity="critical",
+    title="a read returned a value whose write had failed",
+    impact=lambda of: f"Clients read {_values_read(of)} whose write had failed",
+    rank=20,
+)
+
+GARBAGE_READ = ViolationType(
+    code="garbage-read",
+    severity="critical",
+    title="a read returned a value that nobody wrote",
+    impact=lambda of: f"Clients read {_values_read(of)} that nobody wrote",
+    rank=30,
+    data_fault_rule="corrupt read",
+)
+
+DUPLICATE_WRITE = ViolationType(
+    code="duplicate-write",
+    severity="critical",
+    title="a write was applied twice",
+    impact=lambda of: f"Applied {plural(int(of.worst.numbers.get('values', 1)), 'write')} more than once",
+    rank=66,
+    extent=by_number("values"),
+)
+
+
+GUARANTEE = Guarantee(
+    name="durability",
+    statement="Every value that was acknowledged, or read as committed, is still there at the end of the run.",
+    category="safety",
+    check=check,
+    per_group=False,
+    violation_types=(LOST_WRITE, ABORTED_READ, GARBAGE_READ, DUPLICATE_WRITE),
+    needs=("clients",),
+    stat_labels={
+        "creates": "writes sent",
+        "acknowledged": "writes acknowledged",
+        "lost": "of these, writes that the primary lacks",
+        "exposed_to_fault": "of these, writes that met a fault",
+        "dirty_reads": "values that were only read, and then vanished",
+        "longest_without_write_s": "longest time without an acknowledged write",
+        "without_write_from_s": "that time began at",
+        "application_wait_s": "longest time in which an application could not write",
+    },
+    held=_held,
+    warns_if_unenforced=lambda result: any("window_s" not in one.numbers for one in result.violations),
+    unharmed=_unharmed,
+    remark=_dirty_reads,
+)

@@ -1,0 +1,68 @@
+"""Promise `gray-failures`: a healthy majority has a leader, even while something beside it half works.
+
+The rule (docs/checking.md, "gray-failures").  A member is *gray* while a verified fault impairs it and it still runs: a
+skewed clock, a failing disk.  A link is gray while it loses or delays too much (`checker.facts.sizes`), or is cut in
+one direction, on one port, or in a way that leaves a bridge.  The term is from Huang et al., "Gray Failure", HotOS '17.
+
+While a quorum of healthy voters still reach each other, some server must lead a quorum within the bound of
+`convergence`.  The leader and its followers may be gray themselves, and nobody else has to follow:
+
+    n1 <- - - n3        n3 receives nothing from n1.  {n1, n2} and {n2, n3} are healthy majorities,
+     \\       /          so any of the three may lead, as long as a server that it can talk with follows it.
+      -- n2 --
+
+Everything else is as for `convergence`.  Many real systems do not keep this promise, and may say so
+(`checker.gray_faults`).
+"""
+
+from __future__ import annotations
+
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.gray_faults import describe
+from onethrone.checker.guarantees.convergence import check_waits
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.results import Result
+from onethrone.checker.wording import Phrases
+
+
+def check(table: Table) -> Result:
+    """Judges the times in which something gray was beside a healthy majority."""
+    findings = Findings(table, GUARANTEE.name)
+    stats, reasons = check_waits(table, findings, GRAY_OUTAGE, is_gray=True)
+    untested = "" if stats["proving"] else "no healthy majority had a gray member or link beside it for long enough"
+    return findings.result(stats, reasons, untested)
+
+
+def _no_leader(of: Phrases) -> str:
+    return f"No {of.words.leader} for {of.duration} beside {describe(of.worst.faults, briefly=True)}"
+
+
+GRAY_OUTAGE = ViolationType(
+    code="gray-outage",
+    severity="medium",
+    title="a gray member or link kept a healthy majority from having a leader",
+    impact=_no_leader,
+    rank=15,
+    extent=by_number("duration_s"),
+    data_fault_rule="outage",
+)
+
+GUARANTEE = Guarantee(
+    name="gray-failures",
+    statement="Beside a server or link that half works, a healthy majority still has a {leader} within the time bound.",
+    category="liveness",
+    check=check,
+    violation_types=(GRAY_OUTAGE,),
+    needs=("deadlines",),
+    declared_with="convergence",
+    warns_if_unenforced=lambda _: False,
+    stat_labels={
+        "deadline_s": "time bound",
+        "windows": "periods beside something gray",
+        "proving": "periods that tested it",
+        "short": "periods too short to tell",
+        "longest_without_leader_s": "longest time to find a leader",
+    },
+    condition="no {leader} with a quorum",
+)

@@ -1,0 +1,244 @@
+"""Promise `linearizable`: the operations on a list take effect once each, in one order that agrees with real time.
+
+The model.  Values are unique, and a list keeps their order (`checker.facts.lists`).  So the longest list that a client
+saw is the only order that could be right, and nothing has to be searched.  Each key is judged by itself, since
+linearizability is local (Herlihy and Wing, 1990).  Its first anomaly is its only finding.
+
+The rules:
+
+1.  Of any two lists, one is the beginning of the other.
+2.  A list has no value twice, and none whose append failed or was never tried.
+3.  The *place* of an append is that of its value, or else the end.  That of a read is just behind the last value that
+    it saw.  No operation has an earlier place than one that was answered before it began.
+4.  Unless the system also claims `linearizable-reads`, a read may be stale: it counts as begun before the run.  If it
+    may be dirty too, it is ignored.
+
+    n1   append 1 -> [1]      append 2 -> [1 2]
+    n2                           read -> [1]       read -> [1]         the second read breaks rule 3
+    n3                                             append 3 -> [1 3]   breaks rule 1
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from onethrone.checker.facts import clients, lists, values
+from onethrone.checker.facts.forgetting import impact
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.lists import Call
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Reason, Result, format_age
+from onethrone.checker.schema import RunOp
+from onethrone.checker.wording import GuaranteeSummary, Phrases
+
+TRIES_MIN: Final = 20
+"""If no list shows any of this many appends, the client does not work, and the promise is unknown."""
+UNEXPOSED: Final = "no list with a value was returned during a fault, or just after one"
+
+
+class Anomaly(NamedTuple):
+    """Why the calls on one key are not linearizable.  The first of `proof` is the call that shows the harm."""
+
+    kind: ViolationType
+    text: str
+    proof: list[Call]
+    numbers: dict[str, float]
+
+
+def check(table: Table) -> Result:
+    """Judges each key."""
+    if GUARANTEE.name in table.run.unchecked:
+        return Result(GUARANTEE.name, "unknown", checked=False)
+    findings = Findings(table, GUARANTEE.name)
+    keys = lists.by_key(clients.merged(clients.by_name(table).get(f, []) for f in lists.NAMES))
+    appends, shown = [], []
+    for key, recorded in keys.items():
+        calls = as_guaranteed(recorded, table.run)
+        appends += [call.last for call in calls if call.value]
+        shown += [call.last for call in calls if call.seen]
+        if anomaly := first_anomaly(calls):
+            _report_violation(table, findings, key, anomaly, recorded[0].ops[0].time)
+    reasons = []
+    if len(appends) >= TRIES_MIN and not shown:
+        error = next((f"; clients got {op.error[:200]!r}" for op in reversed(appends) if op.error), "")
+        reasons.append(Reason("no-writes", f"no list showed any of {len(appends)} appends{error}"))
+    exposed = values.count_exposed(table, shown, after_ns=table.run.detection_ns)
+    acknowledged = sum(op.type == "ok" for op in appends)
+    stats = {"keys": len(keys), "appends": len(appends), "acknowledged": acknowledged, "checked": len(shown)}
+    return findings.result(stats | {"exposed_to_fault": exposed}, reasons, "" if exposed or reasons else UNEXPOSED)
+
+
+def as_guaranteed(calls: list[Call], run: RunOp) -> list[Call]:
+    """Applies rule 4."""
+    if "linearizable-reads" not in run.unchecked:
+        return calls
+    reads = [Call(call.ops, 0, -FOREVER, call.until, call.seen) for call in calls if not call.value]
+    return [call for call in calls if call.value] + ([] if run.dirty_reads else reads)
+
+
+def _report_violation(table: Table, findings: Findings, key: int, anomaly: Anomaly, first_used: int) -> None:
+    kind, text, proof, numbers = anomaly
+    ops = [op for call in proof for op in call.ops]
+    servers = [op.server for op in ([proof[0].last] if kind is STALE_LIST else ops) if op.server]
+    time = max(op.time for op in ops if op.type != "info")
+    finding = findings.new(kind, f"in list {key}, {text}", [op.index for op in ops], servers, time, key=key, **numbers)
+    is_untried = kind is PHANTOM_APPEND and len(proof) == 1
+    causes = impact.causes_of_disorder(table, ops, first_used)
+    findings.append(finding, ["presence", "lines"] if is_untried else ["presence"], causes=causes)
+
+
+# ---- one key ---------------------------------------------------------------------------------------------------------
+
+
+def first_anomaly(calls: list[Call]) -> Anomaly | None:
+    """Returns None if the calls on one key are linearizable.  It takes two sorts, and one pass over their lists."""
+    appends = {call.value: call for call in calls if call.value}
+    order: list[int] = []
+    witnesses: dict[int, Call] = {}  # by value, in that order, the first call that saw it
+    for call in sorted(calls, key=attrgetter("until")):
+        seen = call.seen or []
+        if seen[: len(order)] != order[: len(seen)]:
+            value, rival = next(pair for pair in zip(seen, order, strict=False) if pair[0] != pair[1])
+            return _bad_value(call, value, appends, seen.count(value) > 1) or _fork(
+                call, value, witnesses[rival], rival
+            )
+        for value in seen[len(order) :]:
+            if anomaly := _bad_value(call, value, appends, value in witnesses):
+                return anomaly
+            order.append(value)
+            witnesses[value] = call
+    return _against_real_time(calls, witnesses)
+
+
+def _bad_value(call: Call, value: int, appends: dict[int, Call], is_repeated: bool) -> Anomaly | None:
+    append, text = appends.get(value), f"{call.server} returned {value} (op {call.last.index})"
+    if append is None:
+        return Anomaly(PHANTOM_APPEND, f"{text}, which no client appended to it", [call], {"value": value})
+    if append.last.type == "fail":
+        text += f", although its append definitely failed (op {append.last.index})"
+        return Anomaly(PHANTOM_APPEND, text, [call, append], {"value": value})
+    if is_repeated:
+        text += f" twice, although it was sent once (op {append.ops[0].index})"
+        return Anomaly(DUPLICATE_APPEND, text, [call, append], {"value": value})
+    return None
+
+
+def _fork(call: Call, value: int, earlier: Call, rival: int) -> Anomaly:
+    text = (
+        f"{call.server} returned {value} (op {call.last.index}) in the place where "
+        f"{earlier.server} had returned {rival} (op {earlier.last.index})"
+    )
+    return Anomaly(FORKED_LIST, text, [call, earlier], {"value": value, "rival": rival})
+
+
+def _against_real_time(calls: list[Call], witnesses: dict[int, Call]) -> Anomaly | None:
+    """Finds the pair that breaks rule 3 by the longest time."""
+    places = {value: 2 * position + 1 for position, value in enumerate(witnesses)}
+
+    def place(call: Call) -> tuple[int, int]:
+        # Calls that share a place are in the order of their starts, so they never accuse each other.
+        return places.get(call.value, FOREVER) if call.value else 2 * len(call.seen or ()), call.since
+
+    latest, worst, age_ns = None, None, 0
+    for call in sorted((call for call in calls if call.value or call.seen is not None), key=place):
+        if latest is None or call.since > latest.since:
+            latest = call
+        elif latest.since - call.until > age_ns:
+            worst, age_ns = (latest, call), latest.since - call.until
+    return _too_late(*worst, witnesses) if worst else None
+
+
+def _too_late(late: Call, done: Call, witnesses: dict[int, Call]) -> Anomaly:
+    """`late` has the earlier place, although it began after `done` was answered."""
+    age_s, missed = (late.since - done.until) / 1e9, done.value or (done.seen or [0])[-1]
+    answered = f"{done.server} had {'acknowledged' if done.value else 'returned'} {missed} (op {done.last.index})"
+    when = f"{format_age(age_s)} after {answered}"
+    if not late.value:
+        text = f"{late.server} lacked {missed} (op {late.last.index}) in a read that began {when}"
+        return Anomaly(STALE_LIST, text, [late, done], {"value": missed, "age_s": round(age_s, 6)})
+    witness = witnesses[late.value]
+    text = (
+        f"{witness.server} returned {late.value} without {missed} before it (op {witness.last.index}), "
+        f"although {late.value} was sent {when}"
+    )
+    if not done.value:
+        witness, missed = done, late.value
+        text = f"{done.server} returned {late.value} (op {done.last.index}) {format_age(age_s)} before it was sent"
+    return Anomaly(REORDERED_APPEND, text, [witness, late, done], {"value": late.value, "rival": missed})
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _in_lists(text: str) -> Callable[[Phrases], str]:
+    return lambda of: text.format(servers=of.servers, lists=of.at_least + plural(len(of.violations), "list"))
+
+
+def _held(summary: GuaranteeSummary) -> str:
+    return f"{plural(summary.result.stats['acknowledged'], 'contended append')} had one order"
+
+
+FORKED_LIST = ViolationType(
+    code="forked-list",
+    severity="critical",
+    title="clients saw two histories of one list",
+    impact=_in_lists("Clients saw conflicting histories of {lists}"),
+    rank=61,
+)
+
+DUPLICATE_APPEND = ViolationType(
+    code="duplicate-append",
+    severity="critical",
+    title="an append was applied twice",
+    impact=_in_lists("An append was applied twice in {lists}"),
+    rank=62,
+)
+
+PHANTOM_APPEND = ViolationType(
+    code="phantom-append",
+    severity="critical",
+    title="a list had a value whose append had failed, or was never sent",
+    impact=_in_lists("A failed or unsent append appeared in {lists}"),
+    rank=63,
+)
+
+REORDERED_APPEND = ViolationType(
+    code="reordered-append",
+    severity="critical",
+    title="an append overtook an operation that had already finished",
+    impact=_in_lists("Writes were applied out of order in {lists}"),
+    rank=64,
+)
+
+STALE_LIST = ViolationType(
+    code="stale-list",
+    severity="critical",
+    title="a read of a list missed a committed append",
+    impact=_in_lists("{servers} returned an outdated copy of {lists}"),
+    rank=65,
+    extent=by_number("age_s"),
+)
+
+
+GUARANTEE = Guarantee(
+    name="linearizable",
+    statement="Operations on a contended key take effect once each, in one order that agrees with real time.",
+    category="safety",
+    check=check,
+    per_group=False,
+    violation_types=(FORKED_LIST, DUPLICATE_APPEND, PHANTOM_APPEND, REORDERED_APPEND, STALE_LIST),
+    needs=("clients", "appends"),
+    opt_in=True,
+    stat_labels={
+        "appends": "appends sent",
+        "acknowledged": "appends acknowledged",
+        "checked": "lists checked",
+        "exposed_to_fault": "of these, lists that met a fault",
+    },
+    held=_held,
+)

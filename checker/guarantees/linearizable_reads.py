@@ -1,0 +1,207 @@
+"""Promise `linearizable-reads`: a read sees every value that was acknowledged, or read, before it began.
+
+`checker.facts.values` finds the stale reads.  This module says what they mean (docs/checking.md, "linearizable-reads"):
+
+1.  The promise is opt-in.  For a system that does not claim it, stale reads are only counted.
+2.  A read that missed a lost value is left to `durability`, if that is judged.  This promise is then unknown.
+3.  The stale reads of one server are one finding, whose proof is the stalest.  Those that it answered as a deposed
+    leader are a second one, and so are those that are in doubt, or that a data fault explains.
+4.  It is tested only by reads that had to find a value, and were answered during a fault or within the time of failure
+    detection after it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import Any
+
+from onethrone.checker.facts import values
+from onethrone.checker.facts.conditions import conditions
+from onethrone.checker.facts.fact import Fact
+from onethrone.checker.facts.forgetting import impact
+from onethrone.checker.facts.intervals import Timeline
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.facts.values import StaleRead
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
+from onethrone.checker.wording import GuaranteeSummary, Phrases
+
+UNTESTED = "no read asked for a value that was already acknowledged or read, and got an answer"
+UNEXPOSED = "no read was answered during a fault, or just after one"
+
+
+def check(table: Table) -> Result:
+    """Judges the stale reads."""
+    known, run = values.of(table), table.run
+    lost = set() if "durability" in run.unchecked else values.lost(table)
+    stale = [read for read in known.stale if read.value not in lost]
+    stats = _stats(table, stale)
+    if GUARANTEE.name in run.unchecked:
+        return Result(GUARANTEE.name, "unknown", stats=stats if stats["checked"] else {}, checked=False)
+    checked = [*known.fresh, *(read.ok for read in known.stale)]
+    exposed = stats["exposed_to_fault"] = values.count_exposed(table, checked, after_ns=run.detection_ns)
+    findings, alike = Findings(table, GUARANTEE.name), defaultdict(list)
+    for read in stale:
+        uncertainty = table.uncertainty(["presence"], [str(read.ok.server)], read.ok.time, read.ok.time)
+        is_fault_impact = bool(impact.causes_of_miss(table, read.ok, read.value))
+        alike[read.ok.server, bool(_successor(table.written, read.invoke)), uncertainty, is_fault_impact].append(read)
+    for reads in alike.values():
+        _report_violation(table, findings, reads)
+    reasons = []
+    if known.stale and not stale:
+        message = f"{plural(len(known.stale), 'read')} missed values that were lost, which durability reports"
+        reasons.append(Reason("values-lost", message))
+    return findings.result(stats, reasons, "" if exposed or reasons else UNEXPOSED if checked else UNTESTED)
+
+
+def _stats(table: Table, stale: list[StaleRead]) -> dict[str, Any]:
+    known = values.of(table)
+    stats: dict[str, Any] = {"checked": len(known.fresh) + len(known.stale), "stale": len(stale)}
+    if stale:
+        stats["longest_stale_s"] = seconds(max(read.age_ns for read in stale))
+        stats["from_deposed_leaders"] = sum(bool(_successor(table.written, read.invoke)) for read in stale)
+        stats["stale_by_server"] = dict(Counter(read.ok.server for read in stale if read.ok.server))
+    if len(stale) < len(known.stale):
+        stats["of_lost_values"] = len(known.stale) - len(stale)
+    return stats | {"refused_by_isolated_leaders": sum(_is_isolated(table.written, op) for op, _ in known.unanswered)}
+
+
+def _report_violation(table: Table, findings: Findings, reads: list[StaleRead]) -> None:
+    worst, run = max(reads, key=lambda read: read.age_ns), table.run
+    server, successor = worst.ok.server, _successor(table.written, worst.invoke)
+    deposed = f" while it still acted as {run.words.leader}, although {successor} had taken over" if successor else ""
+    message = (
+        f"{server or 'a server'} answered {plural(len(reads), 'stale read')}{deposed}: "
+        f"{'the stalest' if len(reads) > 1 else 'it'} (op {worst.ok.index}) missed {worst.value}, which was "
+        f"{'acknowledged' if worst.commit.f == 'create' else 'returned to a client'} "
+        f"{format_age(worst.age_ns / 1e9)} earlier, in op {worst.commit.index}"
+    )
+    finding = findings.new(
+        STALE_READ,
+        f"{message} (read mode: {run.read_mode})" if run.read_mode else message,
+        [worst.invoke.index, worst.ok.index, worst.commit.index],
+        [server] if server else [],
+        worst.invoke.time,  # for the faults: a paused server answers only when its pause is over
+        reads=len(reads),
+        value=worst.value,
+        dirty=1 if worst.value in values.dirty(table) else None,
+        age_s=round(worst.age_ns / 1e9, 6),
+        first_s=seconds(min(read.invoke.time for read in reads)),
+        last_s=seconds(max(read.ok.time for read in reads)),
+    )
+    finding.time, finding.leader = worst.ok.time, successor
+    findings.append(finding, ["presence"], causes=impact.causes_of_miss(table, worst.ok, worst.value))
+
+
+# ---- who was asked ---------------------------------------------------------------------------------------------------
+
+
+@derived
+def _leaders(table: Table) -> Timeline[dict[str, Fact]]:
+    return table.timeline(["leads"], "recorded", lambda facts: {fact.host: fact for fact in facts})
+
+
+def _may_have_quorum(table: Table, host: str, time: int) -> bool:
+    now = conditions(table, "sure").at(time)
+    return host not in now.stopped and now.has_quorum(host, now.voters)
+
+
+def _successor(table: Table, invoke: Op) -> str | None:
+    """The host that had taken over, if the read's server still believed that it led."""
+    leaders, time = _leaders(table).at(invoke.time), invoke.time
+    if invoke.server not in leaders or len(leaders) == 1:
+        return None
+
+    def recency(host: str) -> tuple[int, bool, int, str]:
+        ((since, _),) = table.when("leads", of=host).recorded.overlapping(time, time + 1)
+        return leaders[host].epoch or 0, _may_have_quorum(table, host, time), since, host
+
+    latest = max(leaders, key=recency)
+    return None if latest == invoke.server else latest
+
+
+def _is_isolated(table: Table, invoke: Op) -> bool:
+    """Whether a read went to a leader that was paused, without a quorum, or replaced."""
+    if invoke.server not in _leaders(table).at(invoke.time):
+        return False
+    return bool(_successor(table, invoke)) or not _may_have_quorum(table, str(invoke.server), invoke.time)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _missing_writes(reads: int, age_s: float) -> str:
+    """Says how stale these reads were.  The server may have been further behind than the write that they missed.
+
+    >>> _missing_writes(1, 0.19), _missing_writes(2, 4.12), _missing_writes(2, 0.0003)
+    ('missing a write 190 ms old', 'missing writes up to 4.1 s old', 'missing writes under 1 ms old')
+    """
+    writes = "a write" if reads == 1 else "writes up to" if age_s >= 0.001 else "writes"
+    return f"missing {writes} {format_age(age_s)} old"
+
+
+def _stale_reads(of: Phrases) -> str:
+    deposed = len(of.hosts) == 1 and all(violation.leader for violation in of.violations)
+    reads = sum(int(violation.numbers.get("reads", 0)) for violation in of.violations)
+    age_s = max(violation.numbers.get("age_s", 0) for violation in of.violations)
+    who = f"Deposed {of.words.leader} {of.servers}" if deposed else of.servers
+    return f"{who} answered {plural(reads, 'stale read')}, {_missing_writes(reads, age_s)}"
+
+
+def _staleness(violation: Violation) -> tuple[float, ...]:
+    """A deposed leader's stale reads are worse than any others."""
+    return int(violation.leader is not None), violation.numbers.get("age_s", 0)
+
+
+def _remark(summary: GuaranteeSummary) -> str:
+    """A sentence on stale reads that are no violation, or on how hard a promise that held was tested; or nothing."""
+    result, stats, words = summary.result, summary.result.stats, summary.words
+    if result.status == "passed":
+        refused = stats["refused_by_isolated_leaders"]
+        held = f"None of {plural(stats['checked'], 'read')} was stale ({stats['exposed_to_fault']:,} met a fault)"
+        if refused:
+            return f"{held}, and a cut-off {words.leader} rightly refused {refused} more."
+        return f"{held}, but no cut-off {words.leader} had to refuse one."
+    if result.checked or "longest_stale_s" not in stats:
+        return ""
+    return (
+        f"Stale reads, which the system does not claim to prevent: {stats['stale']} of {stats['checked']}, "
+        f"{_missing_writes(stats['stale'], stats['longest_stale_s'])}."
+    )
+
+
+STALE_READ = ViolationType(
+    code="stale-read",
+    severity="critical",
+    title="a read missed a committed value",
+    impact=_stale_reads,
+    rank=40,
+    extent=_staleness,
+)
+
+
+GUARANTEE = Guarantee(
+    name="linearizable-reads",
+    statement="A read sees every value that was acknowledged, or read, before it began.",
+    category="safety",
+    check=check,
+    per_group=False,
+    violation_types=(STALE_READ,),
+    needs=("clients",),
+    opt_in=True,
+    stat_labels={
+        "checked": "reads checked",
+        "exposed_to_fault": "of these, reads that met a fault",
+        "stale": "stale reads",
+        "longest_stale_s": "age of the stalest",
+        "from_deposed_leaders": "stale reads from a deposed leader",
+        "stale_by_server": "stale reads by server",
+        "of_lost_values": "reads of values that were lost",
+        "refused_by_isolated_leaders": "reads that a cut-off leader did not answer",
+    },
+    unharmed=lambda summary: "" if summary.is_violated("linearizable") else "No read was stale.",
+    remark=_remark,
+)

@@ -1,0 +1,409 @@
+"""Promise `no-crash`: a server exits only when something explains it (docs/checking.md, "no-crash").
+
+The model.  A server that we have stopped is *rejoining* until it next leads, follows or observes, in any group.  If its
+system may report no followers, that lasts at most `boot_s` from its first state.  An *abort* is `Stopped.is_abort`.
+
+    n1 killed ---- restarted ------------------- follows n2 ------------->
+    |<--- ours --->|<-- only an abort is a crash -->|<-- any exit is -->
+
+The rules.  The first that applies to an exit decides:
+
+1.  It is ours if we asked for it, if a kill may have caused it, or if it may be part of our shutdown.
+    Nor is an exit judged that a restart policy handles, if the set-up failed.
+2.  It is explained during a fault of the server's data or own name, and while its disk is `broken`.
+3.  It is by design if the system declares it, and a fault that permits it is at most `boot_s` ago, or the run ends.
+4.  A server that may be no member is free to exit.
+5.  After a SIGKILL that we did not send, the run is unknown.
+6.  It is explained until the server has rejoined after a fault of rule 2, or after a power cut that the system does
+    not claim to survive; for `boot_s` if it kept its role.  So it is while its data is `suspect`, and if it got a wrong
+    name for a peer while it was rejoining.
+7.  While the server is rejoining, it is only counted, unless it is an abort.
+8.  Any other is a crash, whatever restarts the server.  If nobody knows how it ended, the run is unknown.
+
+A server that never gets past the exits of rule 7 *cannot start*.  That is a violation if it was tried again after the
+last fault had ended, and the run went on for one bound of `convergence` after that fault.  Otherwise it is unknown.
+An agent (`Replication.agent`) hides such exits.  Its server cannot start if it is still booting at the end, beyond
+`boot_s`, and the agent has reported the same error throughout such a bound.  One that is merely slow reports none.
+
+The abort of a child that serves is judged by the same rules.  Any other death of one is only named.  A candidate's
+exits are not judged.  The store of a lease is not under test, so its crash makes the run unknown.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import pairwise, takewhile
+from typing import Any, Final, Literal, NamedTuple
+
+from onethrone.checker import reported_errors
+from onethrone.checker.dns_outages import dns_outage
+from onethrone.checker.facts import dns, members
+from onethrone.checker.facts.fact import Fact
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
+from onethrone.checker.facts.table import Table, derived, last_until
+from onethrone.checker.findings import Findings
+from onethrone.checker.guarantees import convergence
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.plural import plural
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
+from onethrone.checker.schema import Stopped
+from onethrone.checker.waits import Duty, mild_waits
+from onethrone.checker.wording import GuaranteeSummary, Phrases
+
+POWER_CUT: Final = "power-cut"
+"""The kind of fault that loses unsynced data.  Its effects are those of a kill."""
+
+Cause = Literal["ours", "explained", "by_design", "non_members", "rejoining", "children", "killed", "crash"]
+COUNTED: Final = {
+    "explained": "exits that a fault explains",
+    "by_design": "exits by design",
+    "non_members": "exits of servers that were no members",
+    "rejoining": "exits while rejoining",
+}
+
+
+class Exit(NamedTuple):
+    """A `stopped` or a `child-exited`, and what it counts as."""
+
+    op: Op
+    cause: Cause
+
+
+def check(table: Table) -> Result:
+    """Judges the exits of all servers.  An exit concerns a process, so this takes the run's table."""
+    came_up = table.ops("phase") or (table.end and table.end.complete)  # otherwise the run says what went wrong
+    by_host = [list(_exits(table, host)) for host in table.run.ensemble if came_up and host not in table.run.candidates]
+    exits = sorted((one for own in by_host for one in own), key=lambda one: one.op.time)
+    findings, reasons = Findings(table, GUARANTEE.name), []
+    for op, cause in exits:
+        if cause == "killed":
+            reasons.append(_reason("killed", op, "and no fault sent that signal"))
+        elif cause == "crash":
+            reasons += _report_violation(table, findings, CRASH, op, "and no fault explains that")
+    for own in by_host:
+        reasons += _check_last_starts(table, findings, [one for one in own if one.op.f == "stopped"])
+    for host in table.run.voters if table.run.replication and table.run.replication.agent else ():
+        _check_last_boot(table, findings, host)
+    result = findings.result(_stats(exits), reasons)
+    result.stats["crashes"] = len(result.violations) + result.more_violations
+    result.dns_outages = list(_dns_outages(table, exits))[:VIOLATIONS_MAX]
+    return result
+
+
+def store_reasons(table: Table) -> list[Reason]:
+    """Returns why the exits of a lease's store make the run unknown."""
+    result = check(table)
+    crashes = [
+        Reason("crashed", f"at {seconds(one.time)} s, {one.message}", tuple(one.servers)) for one in result.violations
+    ]
+    return [*crashes, *result.inconclusive]
+
+
+# ---- what each exit counts as ----------------------------------------------------------------------------------------
+
+
+def _exits(table: Table, host: str) -> Iterator[Exit]:
+    previous_at, ours_at = -FOREVER, None
+    for op, *repeats in _reports(table, host):
+        # Only the host knows whether we asked for an exit that the server has reported first.
+        was_asked = op.value.asked or (op.value.is_graceful and any(one.value.asked for one in repeats))
+        if op.f == "child-exited" and not op.value.is_abort:
+            yield Exit(op, "children")
+        elif was_asked or _may_be_kill(table, op, previous_at):
+            ours_at = op.time
+            yield Exit(op, "ours")
+        elif _may_be_shutdown(table, op) or _is_during_failed_setup(table, op):
+            yield Exit(op, "ours")
+        else:
+            is_rejoining = ours_at is not None and op.time <= _rejoined_at(table, host, ours_at)
+            yield Exit(op, _cause(table, op, previous_at, is_rejoining or op.time in _after_kills(table, host)))
+        previous_at = op.time if op.f == "stopped" else previous_at
+
+
+def _is_during_failed_setup(table: Table, op: Op) -> bool:
+    """Whether a server exited, to be restarted by its policy, in a run that never got past its set-up.
+
+    The controller leaves such exits out of the history, but one may arrive just after it has given up.
+    """
+    has_begun = any(phase.value.phase != "end" for phase in table.ops("phase"))
+    return op.value.restarts and not has_begun and table.end is not None and not table.end.complete
+
+
+def _reports(table: Table, host: str) -> list[list[Op]]:
+    """Returns the reports of each exit.  The server and its host may both send one."""
+    exits: list[list[Op]] = []
+    same: list[Op] = []
+    for op in table.by_host("started", "stopped", "child-exited")[host]:
+        if op.f == "started":
+            same = []
+        elif op.f == "child-exited":
+            exits.append([op])
+        elif same and _is_same_process(table, same[0], op):
+            same.append(op)
+        else:
+            exits.append(same := [op])
+    return exits
+
+
+def _is_same_process(table: Table, first: Op, second: Op) -> bool:
+    if None not in (first.value.pid, second.value.pid):
+        return bool(first.value.pid == second.value.pid)
+    return not table.when("stopped", of=str(first.process)).recorded.gaps(first.time, second.time)
+
+
+@derived
+def _attempted(table: Table, host: str, *kinds: str) -> Intervals:
+    """When one of these facts may hold.  A step that fails was undone, but may have ended the server first."""
+    effects = {Fact("disk" if kind == "broken" else kind, host) for kind in kinds}
+    failed = (one for one in table.faults if one.pending("fail") and effects & one.listed_in(one.ops[0]))
+    tries = (one.pending("fail") for one in failed if "broken" not in kinds or one.value.size is None)
+    return union([table.when(*kinds, of=host).may, *tries])
+
+
+def _may_be_kill(table: Table, op: Op, previous_at: int) -> bool:
+    """A fault lasts until its host has restarted the server, so the new process may fail within it."""
+    host = str(op.process)
+    kills = _attempted(table, host, "down").overlapping(op.earliest - 1, op.latest + 1)
+    started = last_until(table.by_host("started")[host], op.time - 1)
+    killed = table.when("down", of=host).recorded
+    is_first = any(
+        previous_at < since and not (started and killed.within(since, started.earliest)) for since, _ in kills
+    )
+    return op.value.how == "power" or is_first or bool(kills and not op.value.is_failure)
+
+
+def _may_be_shutdown(table: Table, op: Op) -> bool:
+    """Only a host's report, which has a `pid`, says that we asked.  That may be lost, and early versions lack it."""
+    stopped: Stopped = op.value
+    is_late = op.latest >= table.shutdown_at
+    if not stopped.is_graceful:
+        return is_late and stopped.how is None and stopped.pid is None
+    is_orderly = table.end and table.end.complete and table.shutdown_at < FOREVER
+    losses = (uncertainty for uncertainty in table.uncertainties if uncertainty.reason.code == "events-missing")
+    if not is_orderly or any(uncertainty.concerns(["absence"], [str(op.process)]) for uncertainty in losses):
+        return True
+    marked = (one.value.asked for one in table.ops("stopped") if one.time >= table.shutdown_at)
+    return is_late and (stopped.pid is None or not any(marked))
+
+
+def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
+    """Applies rules 2 to 8."""
+    host = str(op.process)
+    if _attempted(table, host, "broken", "data", "name").touches(op.earliest, op.latest):
+        return "explained"
+    if any(_permitted(table, fault_type).touches(op.earliest, op.latest) for fault_type in op.value.permitted_by):
+        return "by_design"
+    if _may_be_outsider(table, op):
+        return "non_members"
+    if op.value.is_sigkill:
+        return "killed"
+    is_misled = is_rejoining and table.when("names", of=host).may.touches(previous_at, op.latest)
+    if is_misled or _damaged(table, host).touches(op.time, op.time):
+        return "explained"
+    return "rejoining" if is_rejoining and not op.value.is_abort else "crash"
+
+
+@derived
+def _permitted(table: Table, fault_type: str) -> Intervals:
+    """When an exit that this kind of fault permits is by design.  In our shutdown, a leader loses its quorum."""
+    faults = (one for one in table.faults if one.f == fault_type and any(step.outcome != "fail" for step in one.steps))
+    return Intervals([*((one.since, one.until + table.run.boot_ns) for one in faults), (table.shutdown_at, FOREVER)])
+
+
+def _may_be_outsider(table: Table, op: Op) -> bool:
+    """With hindsight, a refused change never happened, and a server that has joined by an accepted one is a member."""
+    host, changes = str(op.process), members.changes(table)
+    own = [one for one in table.ops("reconfigure") if one.value.host == host and one.value.change not in changes.failed]
+    if not table.when("outsider", of=host).may.touches(op.time, op.latest):
+        return False
+    latest = {"remove": op.latest, "promote": -FOREVER}  # a clock error can sort an exit ahead of its removal
+    if not (steps := [one for one in own if one.time <= latest.get(one.value.action, op.time)]):
+        return table.run.ensemble[host].role == "spare"
+    change = steps[-1].value
+    if change.action == "remove" or changes.membership.is_undecided(change):
+        return True
+    is_voter = op.time in table.when("voter", of=host).sure
+    return not is_voter and (steps[-1].type != "ok" or op.time in table.when("joining", of=host).may)
+
+
+# ---- rejoining -------------------------------------------------------------------------------------------------------
+
+
+@derived
+def _in_any_group(table: Table, host: str, *kinds: str) -> Intervals:
+    return union(group.when(*kinds, of=host).recorded for group in table.groups.values())
+
+
+@derived
+def _states(table: Table, host: str, has_joined: bool) -> Intervals:
+    """The instants at which the running server reported that it has joined, or that it has not."""
+    ops = (op for group in table.groups.values() for op in group.by_host("state")[host])
+    instants = Intervals((op.time, op.time + 1) for op in ops if op.value.has_joined == has_joined)
+    return instants - table.when("stopped", of=host).recorded
+
+
+def _rejoined_at(table: Table, host: str, time: int) -> int:
+    """When the server had rejoined after this time.  One that kept its role may still act on an error that it saw."""
+    joined_at = _in_any_group(table, host, "joined").first_from(time)
+    if joined_at == time:
+        return min(_states(table, host, True).first_from(time + 1), time + table.run.boot_ns)
+    if "convergence" in table.run.unchecked:
+        return min(joined_at, _states(table, host, False).first_from(time) + table.run.boot_ns)
+    return joined_at
+
+
+def _until_rejoined(table: Table, host: str, faults: Intervals) -> Intervals:
+    return Intervals((since, _rejoined_at(table, host, until - 1)) for since, until in faults)
+
+
+@derived
+def _after_kills(table: Table, host: str) -> Intervals:
+    """A killed server may have no `stopped`."""
+    return _until_rejoined(table, host, table.when("down", of=host).recorded & table.when("stopped", of=host).recorded)
+
+
+@derived
+def _damaged(table: Table, host: str) -> Intervals:
+    """When rule 6 holds, apart from the names of peers."""
+    faults, down = table.when("broken", "name", of=host).may, Fact("down", host)
+    if not table.run.survives_power_cut:
+        cuts = union(one.effects[down].may for one in table.faults if one.f == POWER_CUT and down in one.effects)
+        faults |= cuts & table.when("stopped", of=host).recorded
+        faults |= Intervals((op.time, op.time + 1) for op in table.by_host("stopped")[host] if op.value.how == "power")
+    return _until_rejoined(table, host, faults) | _in_any_group(table, host, "suspect", "recovering")
+
+
+def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> list[Reason]:
+    """Finds out whether a server cannot start."""
+    own = [one for one in exits if one.cause != "ours" and one.op.time < table.stopping_at]
+    if not own or (host := str(own[-1].op.process)) in table.hosts("outsider", FOREVER - 1):
+        return []
+    unrecovered = takewhile(lambda one: _rejoined_at(table, host, one.op.time) > table.stopping_at, reversed(own))
+    if not (failed := [one.op for one in takewhile(lambda one: one.cause == "rejoining", unrecovered)]):
+        return []
+    last, healed_at = failed[0], _healed_at(table)
+    stopped = table.when("stopped", of=host).recorded
+    unreported_at = FOREVER if exits[-1].op is last else last.time  # a later exit shows that there was a start
+    started_at = next((since for since, _ in stopped.gaps(last.time, FOREVER)), unreported_at)
+    cycle_ns = max((later.time - earlier.time for later, earlier in pairwise(failed[:3])), default=0)
+    if table.stopping_at - started_at > 2 * cycle_ns:  # its last process has outlived those that failed
+        return []
+    was_retried = len(failed) > 1 and stopped.within(healed_at, last.earliest)
+    if not was_retried or table.checked_until - healed_at < table.run.convergence_ns:
+        return [_reason("crashed", last, "and never rejoined")]
+    conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
+    return _report_violation(table, findings, CANNOT_START, last, conclusion)
+
+
+def _healed_at(table: Table) -> int:
+    return max((fault.until for fault in table.faults), default=0)
+
+
+def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
+    """Finds out whether an agent cannot start its server."""
+    until = table.checked_until
+    boot = next((boot for boot in convergence.boots(table, host) if until - 1 in boot), NEVER)
+    has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)
+    if boot.length_ns <= table.run.boot_deadline_ns or not has_served or until - 1 in _damaged(table, host):
+        return
+    duty = Duty(frozenset([host]), max(boot.spans[-1][0], _healed_at(table)), until, table.run.convergence_ns)
+    if any(op.server == host and op.type == "ok" and op.time > duty.since for op in table.record.clients):
+        return
+    for wait in [wait for wait in mild_waits(table, duty) if wait.is_overdue][-1:]:
+        if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
+            deadline_s = seconds(table.run.boot_deadline_ns)
+            message = (
+                f"{host} had not started after {seconds(boot.length_ns)} s (bound {deadline_s} s), "
+                f"even with all faults healed, and kept reporting {reported_errors.quote(errors)}"
+            )
+            ops = [own[-1].index for own in errors.values()]
+            findings.add(CANNOT_START, message, ops, [host], wait.until, rests_on=("exit", "absence"))
+
+
+# ---- findings --------------------------------------------------------------------------------------------------------
+
+
+def _report_violation(table: Table, findings: Findings, kind: ViolationType, op: Op, conclusion: str) -> list[Reason]:
+    """Adds a finding, or returns why there is none."""
+    stopped: Stopped = op.value
+    if not (stopped.is_failure or stopped.is_graceful):
+        return [_reason("crashed", op, f"{conclusion}, but how it ended is not known")]
+    if _attempted(table, str(op.process), "unknown").touches(op.earliest, op.latest):
+        return [_reason("uncertain", op, "perhaps because of a fault whose effects are not known")]
+    numbers = {"signal" if stopped.how == "signal" else "status": stopped.code}
+    finding = findings.new(kind, _describe(op, conclusion), [op.index], [str(op.process)], op.time, **numbers)
+    findings.append(finding, ("presence", "exit") if kind is CRASH else ("presence", "exit", "absence"))
+    return []
+
+
+def _describe(op: Op, conclusion: str) -> str:
+    stopped: Stopped = op.value
+    who = op.process if op.f == "stopped" else f"a child of {op.process}'s server ({stopped.program[:50]})"
+    words = "" if stopped.is_sigkill else stopped.last_words[:200]
+    return f"{who} {stopped.describe()} (op {op.index}), {conclusion}" + (f": {words!r}" if words else "")
+
+
+def _reason(code: str, op: Op, conclusion: str) -> Reason:
+    return Reason(code, f"at {seconds(op.time)} s, {_describe(op, conclusion)}", (str(op.process),))
+
+
+def _stats(exits: list[Exit]) -> dict[str, Any]:
+    stats: dict[str, Any] = dict(Counter(cause for op, cause in exits if op.f == "stopped" and cause in COUNTED))
+    if children := [op for op, cause in exits if op.f == "child-exited" and cause != "crash"]:
+        stats |= {"children": len(children), "first_child": _describe(children[0], "which counts as no crash")}
+    return stats
+
+
+def _dns_outages(table: Table, exits: list[Exit]) -> Iterator[Violation]:
+    for op, cause in exits:
+        if cause in COUNTED and not (op.value.is_sigkill or op.value.is_graceful):
+            hosts, what = [str(op.process)], f"{op.process} {op.value.describe()}"
+            latest = dns.causes(table, hosts, op.time - table.run.boot_ns, op.time)[:1]
+            yield from dns_outage(GUARANTEE.name, "exit", what, hosts, latest, (op.time, op.time))
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _impact(of: Phrases) -> str:
+    repeats = f" {of.at_least}{len(of.violations)} times" if len(of.violations) > len(of.hosts) else ""
+    return f"{of.servers} crashed{repeats}"
+
+
+def _remark(summary: GuaranteeSummary) -> str:
+    """The summary of an unknown run begins with these reasons.  No other would mention them."""
+    result = summary.result
+    sentences = [f"Also, {reason.message}." for reason in result.inconclusive[:1] if summary.valid != "unknown"]
+    for cause, how in (
+        ("by_design", "by design"),
+        ("explained", "because of a fault"),
+        ("rejoining", "while rejoining"),
+    ):
+        if count := result.stats.get(cause):
+            sentences.append(f"Servers exited {how} {plural(count, 'time')}.")
+    if count := result.stats.get("children"):
+        sentences.append(f"Also, {result.stats['first_child']}{f' (and {count - 1} more)' if count > 1 else ''}.")
+    return " ".join(sentences)
+
+
+CRASH = ViolationType(code="crash", severity="high", title="a server crashed", impact=_impact)
+CANNOT_START = ViolationType(
+    code="cannot-start",
+    severity="high",
+    title="a server could not start again",
+    impact=lambda of: f"{of.servers} could not start again",
+)
+
+GUARANTEE = Guarantee(
+    name="no-crash",
+    statement="No server exits unless it was killed or stopped, or a fault hit its own disk, data or name.",
+    category="safety",
+    check=check,
+    violation_types=(CRASH, CANNOT_START),
+    presumed=True,
+    per_group=False,
+    stat_labels={**COUNTED, "children": "other deaths of children", "first_child": "the first of those"},
+    remark=_remark,
+)

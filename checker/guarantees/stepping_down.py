@@ -1,0 +1,127 @@
+"""Promise `stepping-down`: a leader that lost its quorum stops leading within its bound.
+
+This is ZooKeeper's Leader.lead, and CheckQuorum in etcd's Raft (docs/checking.md, "stepping-down").  `checker.waits`
+measures it:
+
+    due     while a healthy, established leader forms no quorum with the voters that it can talk with
+    met     when it stops leading
+
+A cut in one direction is enough: a follower that receives no pings leaves, and a leader that receives no replies drops
+the follower.  A paused leader cannot step down, so its clock starts again when it resumes.  A server that may be no
+member does not have to step down.
+
+Example: n1 is cut off at 1 s, and reports LOOKING at 4.2 s with an error of 2 s.  It led alone for 1.2 s to 5.2 s.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from onethrone.checker import witnesses
+from onethrone.checker.facts.conditions import conditions
+from onethrone.checker.facts.fact import IMPAIRING, Uncertainty, View
+from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
+from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.waits import Duty, Wait, measure
+
+
+def check(table: Table) -> Result:
+    """Judges each time in which a leader had no quorum."""
+    findings, duties = Findings(table, GUARANTEE.name), list(mild_duties(table))
+    waits = measure(table, duties, _harsh_duties(table))
+    for wait in waits.overdue:
+        _report_violation(table, findings, wait)
+    stats = {
+        "deadline_s": seconds(table.run.stepping_down_ns),
+        "leaders_without_quorum": len(duties),
+        "longest_s": waits.longest_s,
+    }
+    is_tested = waits.unclear or any(_stepped_down(table, host) for host in table.hosts("established"))
+    untested = "" if is_tested else "no leader lost its quorum for long enough to have to step down"
+    return findings.result(stats, waits.reasons("led without a quorum"), untested)
+
+
+def mild_duties(table: Table) -> Iterator[Duty]:
+    """Yields the times in which a server surely led without a quorum."""
+    for host in table.hosts("established"):
+        for since, until in _alone(table, host, table.when("established", of=host).sure, "sure", "may"):
+            uncertainties = list(witnesses.of_stepping_down(table, host, since, until))
+            yield Duty(frozenset([host]), since, until, table.run.stepping_down_ns, uncertainties=uncertainties)
+
+
+def _harsh_duties(table: Table) -> Iterator[Duty]:
+    unshown = Reason(
+        "not-reported", f"its state was not shown; check {table.run.reports_from or 'how its log is parsed'}"
+    )
+    for host in table.run.ensemble:
+        assumed = table.when("assumed", of=host).may if table.run.complete_reports is False else Intervals()
+        if assumed:
+            assumed &= table.when("leads", of=host).may
+        for since, until in _alone(table, host, table.when("established", of=host).may | assumed, "may", "sure"):
+            uncertainties = [Uncertainty(unshown, ("wait",), *span) for span in assumed.within(since, until)]
+            deadline_ns = table.run.stepping_down_ns
+            verifying = table.when("unanswered").sure.within(since, since + deadline_ns)  # busy hosts take that long
+            yield Duty(frozenset([host]), since, until, deadline_ns, paused=verifying, uncertainties=uncertainties)
+
+
+def _alone(table: Table, host: str, leading: Intervals, others: View, own: View) -> Intervals:
+    """When a healthy leader had no quorum, by one view of the faults of the `others`, and one of its `own`."""
+    alone = Intervals(
+        (since, until)
+        for span in leading.within(table.started_at, table.stopping_at)
+        for since, until, now in conditions(table, others).within(*span)
+        if not now.has_quorum(host, now.voters)
+    )
+    return alone and alone - table.when(*IMPAIRING, "outsider", of=host).seen(own)
+
+
+def _stepped_down(table: Table, host: str) -> bool:
+    """Whether the server ever gave up by itself while it had no quorum."""
+    for _, until in _alone(table, host, table.when("established", of=host).recorded, "sure", "may"):
+        report = table.report_at(host, until)
+        if report is not None and report.f == "state" and not (report.value.established or report.value.assumed):
+            return True
+    return False
+
+
+def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
+    (host,) = wait.duty.hosts
+    report, edges = table.report_at(host, wait.since), table.ops_around(wait.since, wait.until)
+    epoch = report.value.epoch if report and report.f == "state" else None
+    message = (
+        f"{host} led{'' if epoch is None else f' {table.run.words.epoch} {epoch}'} without a quorum "
+        f"for {seconds(wait.until - wait.since)} s ({wait.describe_deadline()}; from op {edges[0]})"
+    )
+    findings.add_wait(STALE_LEADER, message, [*edges, report.index] if report else edges, wait, epoch=epoch)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+STALE_LEADER = ViolationType(
+    code="stale-leader",
+    severity="medium",
+    title="a leader without a quorum did not step down",
+    impact=lambda of: f"{of.worst_servers} stayed {of.words.leader} for {of.duration} without a quorum",
+    rank=20,
+    extent=by_number("duration_s"),
+)
+
+
+GUARANTEE = Guarantee(
+    name="stepping-down",
+    statement="A {leader} that loses its quorum steps down within the time bound.",
+    category="liveness",
+    check=check,
+    violation_types=(STALE_LEADER,),
+    needs=("deadlines", "step-downs"),
+    deadline=DeadlineSpec("stepping_down_s", longest_stat="longest_s"),
+    stat_labels={
+        "deadline_s": "time bound",
+        "leaders_without_quorum": "leaders that lost their quorum",
+        "longest_s": "longest time leading without a quorum",
+    },
+    condition="a {leader} without a quorum",
+)

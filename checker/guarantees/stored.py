@@ -1,0 +1,93 @@
+"""Promise `stored`: a server that died left on its disk the epochs and the vote that it had acted on.
+
+This is the persistent state in figure 2 of the Raft paper.  It catches a missing sync at
+the first kill.  `checker.guarantees.commitments` says which reports the disk has to keep; it may also hold later ones.
+
+A `stored` is compared only if the host's previous report is `stopped`.  While the server runs, the order between its
+reports and its disk is uncertain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.guarantees.commitments import Commitment, Loss, by_server, commitment_in, find_loss, hold
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.results import Result, not_reported
+from onethrone.checker.schema import RunOp
+
+
+def check(table: Table) -> Result:
+    """Compares each dead server's disk with its reports."""
+    findings, compared = Findings(table, GUARANTEE.name), set()
+    for reports in by_server(table):
+        for field in ("accepted_epoch", "current_epoch", "granted") if any(op.f == "stored" for op in reports) else ():
+            for held, on_disk in _deaths(reports, field):
+                compared.add(on_disk.op.index)
+                if loss := find_loss(table, held, on_disk, table.run.binding_reports):
+                    _add(table.run, findings, field, loss)
+    if not compared:
+        return not_reported(GUARANTEE.name, "no server's disk was read after it died")
+    return findings.result({"disks_compared": len(compared)})
+
+
+def _deaths(reports: list[Op], field: str) -> Iterator[tuple[list[Commitment], Commitment]]:
+    """Yields what the server had reported in this field, and what its disk held."""
+    held: list[Commitment] = []
+    is_stopped = False
+    for op in reports:
+        commitment = commitment_in(op, field)
+        if op.f != "stored":
+            is_stopped = op.f == "stopped"
+            if commitment:
+                hold(held, commitment)
+        elif is_stopped and held and commitment:
+            yield held, commitment
+
+
+def _add(run: RunOp, findings: Findings, field: str, loss: Loss) -> None:
+    lost, disk = loss.lost, loss.later
+    if field == "granted":
+        kind, reported, on_disk = VOTE_NOT_STORED, lost.describe_vote(run), disk.describe_vote(run)
+    else:
+        noun = run.words.durable_epoch(field.removesuffix("_epoch"))
+        kind, reported, on_disk = EPOCH_NOT_STORED, f"{noun} {lost.epoch}", str(disk.epoch)
+    message = (
+        f"{disk.op.process} reported {reported} (op {lost.op.index}), "
+        f"and died with {on_disk} on its disk (op {disk.op.index})"
+    )
+    loss.report(findings, kind, message, epoch=lost.epoch)
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+EPOCH_NOT_STORED = ViolationType(
+    code="epoch-not-stored",
+    severity="high",
+    title="a server reported an epoch that was not on its disk",
+    impact=lambda of: f"{of.servers} went down without the latest {of.words.epoch} on disk",
+    rank=100,
+    data_fault_rule="forgotten state",
+)
+
+VOTE_NOT_STORED = ViolationType(
+    code="vote-not-stored",
+    severity="high",
+    title="a server reported a vote that was not on its disk",
+    impact=lambda of: f"{of.servers} went down without the latest vote on disk",
+    rank=110,
+    data_fault_rule="forgotten state",
+)
+
+
+GUARANTEE = Guarantee(
+    name="stored",
+    statement="When a server dies, its disk holds every {epoch} and the last vote that it reported.",
+    category="safety",
+    check=check,
+    violation_types=(EPOCH_NOT_STORED, VOTE_NOT_STORED),
+    needs=("disk",),
+)

@@ -1,0 +1,253 @@
+"""Promise `unique-leader`: each epoch has at most one established leader, over the whole run.
+
+This is Leadership2 in ZooKeeper's TLA+ specification, and Election Safety in Raft (docs/checking.md, "unique-leader").
+Two leaders of one epoch need not meet to give two transactions the same zxid, so no time or clock error matters.
+
+The rules:
+
+1.  An epoch belongs to the first server that is established in it.  Winning a vote is not enough.  A leader that does
+    not say whether it is established is unchanged.
+2.  That server may stop leading and *resume* its epoch, unless it has restarted or seen a later epoch in between.
+    Under `RunOp.strict_epochs` it never may.  Under `RunOp.durable_epochs` it also may after a restart.
+3.  An epoch that is only inferred never convicts.  Unless the leader goes on to name its epoch, the promise is unknown
+    if another server led that epoch too, or if none could be inferred.
+4.  A first leader needs no epoch, since it may be *appointed*.  It is inferred to lead any that its followers name.
+5.  In an import, only two different servers convict, since logs may repeat themselves.  A leader that is marked
+    `restarts_epochs` starts the count of epochs again, and makes the promise unknown.
+6.  A primary may reuse an epoch, and so may another.  With `replication`, only writes prove two primaries
+    (`checker.failover_cost`), and they may last for `Deadlines.two_primaries_s`.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import groupby, pairwise, takewhile
+from operator import attrgetter
+
+from onethrone.checker import failover_cost
+from onethrone.checker.facts import replicas, writes
+from onethrone.checker.facts.leaderships import stretches
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Reason, Result, format_duration
+from onethrone.checker.wording import GuaranteeSummary
+
+UNNAMED_MAX_NS = 2_000_000_000
+"""A leadership without any epoch is overlooked if it is shorter than this, as one between two polls would be."""
+
+
+def check(table: Table) -> Result:
+    """Compares the leaders of each epoch."""
+    if table.run.replication:
+        return _check_primaries(table, table.run.replication.fencing_setting)
+    findings, claims = Findings(table, GUARANTEE.name), sorted(_claims(table), key=attrgetter("time", "index"))
+    recounts = [op for op in claims if op.value.restarts_epochs and not table.run.faults_known]
+    reasons = [_recounted(table, op) for op in recounts]
+    by_epoch: dict[tuple[int, int], list[Op]] = defaultdict(list)
+
+    def leaders_of(epoch: int, op: Op) -> list[Op]:
+        return by_epoch[bisect_right(recounts, (op.time, op.index), key=attrgetter("time", "index")), epoch]
+
+    for op in filter(_names_epoch, claims):
+        earlier = leaders_of(op.value.epoch, op)
+        if earlier:
+            _compare(table, findings, earlier, op)
+        earlier.append(op)
+    for epoch, op in _inferences(table):
+        if epoch is None:
+            reasons.append(_inferred(table, [op], f"led without naming its {table.run.words.epoch}"))
+        else:
+            leaders_of(epoch, op).append(op)
+    for (_, epoch), ops in by_epoch.items():
+        if len({op.process for op in ops}) > 1 and not all(map(_names_epoch, ops)):
+            what = f"may have led {table.run.words.epoch} {epoch}, but not each named it as it led"
+            reasons.append(_inferred(table, ops, what))
+    return findings.result({"epochs": len(by_epoch), "established": len(claims)}, reasons)
+
+
+def _check_primaries(table: Table, setting: str) -> Result:
+    findings, limit_s = Findings(table, GUARANTEE.name, rests_on_timing=True), table.run.deadlines.two_primaries_s
+    splits = failover_cost.splits(table)
+    for split in (split for split in splits if not limit_s or split.length_s > limit_s):
+        new, old, last = split.new, split.old[0], split.old[-1]
+        message = (
+            f"{old.server} acknowledged {plural(len(split.old), 'write')} after {new.server} had taken over and "
+            f"acknowledged one (op {new.index}), for {format_duration(split.length_s)}"
+            f"{f' (limit {limit_s:g} s)' if limit_s else ''}{failover_cost.advice(setting)}"
+        )
+        ops, servers = [new.index, old.index, last.index], [str(new.server), str(old.server)]
+        numbers = {"duration_s": split.length_s, "writes": len(split.old), "deadline_s": limit_s}
+        finding = findings.new(TWO_PRIMARIES, message, ops, servers, old.time, **numbers)
+        finding.since, finding.until = new.time, last.time
+        findings.append(finding, ("presence", "absence"))
+    writers = {op.server for op in writes.acknowledgements(table)} - {None}
+    stats = {
+        "promotions": max(0, len(replicas.primaries(table).times) - 2),
+        "two_primaries_s": max((split.length_s for split in splits), default=0.0),
+        "splits": len(splits),
+    }
+    return findings.result(stats, untested="" if len(writers) > 1 else "no second server acknowledged a write")
+
+
+def _names_epoch(op: Op) -> bool:
+    return bool(op.value.established and op.value.epoch is not None and not op.value.epoch_inferred)
+
+
+def _claims(table: Table) -> Iterator[Op]:
+    """Yields the reports in which a server becomes established."""
+    for stretch in stretches(table):
+        epoch: int | None = None
+        for op in stretch.reports:
+            state = op.value
+            if state.may_be_established and state.epoch in (None, epoch):
+                continue
+            previous, epoch = epoch, state.epoch if _names_epoch(op) else None
+            if state.established and (epoch is None or epoch != previous or state.restarts_epochs):
+                yield op
+
+
+def _compare(table: Table, findings: Findings, earlier: list[Op], op: Op) -> None:
+    """Applies rules 1 and 2 to a claim, given the earlier ones of its epoch."""
+    first, host, epoch, words = earlier[0], str(op.process), op.value.epoch, table.run.words
+    own = next((one for one in reversed(earlier) if one.process == host), None)
+    ops = [first.index, op.index]
+    if own is None:
+        leaders = f"{first.process} (op {first.index}) and {host} (op {op.index})"
+        message = f"{words.epoch} {epoch} has two established {words.leaders}: {leaders}"
+        findings.add(TWO_LEADERS, message, ops, [str(first.process), host], op.time, epoch=epoch)
+    elif table.run.faults_known and (why := _why_not_again(table, own, op)):
+        when = f"at op {own.index}, and again at op {op.index}"
+        message = f"{host} was established in {words.epoch} {epoch} twice: {when}, {why}"
+        findings.add(EPOCH_REUSED, message, [own.index, op.index], [host], op.time, rests_on=["order"], epoch=epoch)
+
+
+def _why_not_again(table: Table, before: Op, again: Op) -> str:
+    words, host = table.run.words, str(again.process)
+    if table.run.strict_epochs:
+        return f'although the system claims that no {words.leader} resumes one (unique-leader = "strict")'
+    first, last = sorted(_positions(table, host)[op.index] for op in (before, again))
+    for op in table.by_host("state", "started", "stopped")[host][first + 1 : last + 1]:
+        if op.f != "state" and not table.run.durable_epochs:
+            return f"after a restart (op {op.index})"
+        if op.f == "state" and op.value.highest_epoch > again.value.epoch:
+            return f"after it had seen {words.epoch} {op.value.highest_epoch} (op {op.index})"
+    return ""
+
+
+@derived
+def _positions(table: Table, host: str) -> dict[int, int]:
+    return {op.index: position for position, op in enumerate(table.by_host("state", "started", "stopped")[host])}
+
+
+def _inferences(table: Table) -> Iterator[tuple[int | None, Op]]:
+    """Applies rules 3 and 4.  Yields each epoch that a server may have led, with its report."""
+    appointed, epochs = _appointment(table)
+    yield from ((epoch, appointed[0]) for epoch in epochs)
+    exempt = {op.index for op in appointed}
+    for stretch in stretches(table):
+        reports = [op for op in stretch.reports if op.value.established and op.index not in exempt]
+        changes = [next(same) for _, same in groupby(reports, attrgetter("value.epoch", "value.epoch_inferred"))]
+        for op, following in pairwise(changes):
+            if op.value.epoch_inferred and op.value.epoch is not None and following.value.epoch_inferred:
+                yield op.value.epoch, op
+        until = stretch.ended_by.time if stretch.ended_by else table.last_time
+        for op in changes[-1:]:
+            if op.value.epoch_inferred and (op.value.epoch is not None or until - op.time > UNNAMED_MAX_NS):
+                yield op.value.epoch, op
+
+
+def _appointment(table: Table) -> tuple[list[Op], list[int]]:
+    """The reports of the first leader, and the epochs that its followers name, until some leader has an epoch."""
+    if table.run.complete_reports is not False or not table.run.faults_known:
+        return [], []
+    early = list(takewhile(lambda op: not op.value.established or op.value.epoch is None, table.ops("state")))
+    if (first := next((op for op in early if op.value.established), None)) is None:
+        return [], []
+    sid = table.run.sid(str(first.process))
+    epochs = {op.value.epoch for op in early if op.value.leader == sid and op.time >= first.time} - {None}
+    return [op for op in early if op.value.established and op.process == first.process], sorted(epochs)
+
+
+def _inferred(table: Table, ops: list[Op], what: str) -> Reason:
+    by_host = {str(op.process): op.index for op in reversed(ops)}
+    leaders = " and ".join(f"{host} (op {index})" for host, index in by_host.items())
+    advice = table.run.reports_from or "how its log is parsed"
+    return Reason("epoch-inferred", f"{leaders} {what}; check {advice}", tuple(by_host))
+
+
+def _recounted(table: Table, op: Op) -> Reason:
+    message = (
+        f"{op.process} led {table.run.words.epoch} {op.value.epoch} (op {op.index}), which had had a leader before, "
+        "but the logs do not prove that these were two servers of one cluster"
+    )
+    return Reason("epochs-recounted", message, (str(op.process),))
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _unharmed(summary: GuaranteeSummary) -> str:
+    if "splits" in summary.result.stats:
+        return "" if summary.result.stats["splits"] else "No two primaries took writes at once."
+    return f"No {summary.words.epoch} had two {summary.words.leaders}."
+
+
+def _held(summary: GuaranteeSummary) -> str:
+    if "splits" in summary.result.stats:
+        return "" if summary.result.stats["splits"] else "no two primaries took writes at once"
+    epochs, words = summary.result.stats["epochs"], summary.words
+    if not epochs:  # only an appointed leader led
+        return f"no {words.epoch} had two {words.leaders}"
+    return f"{plural(epochs, words.epoch)} had one {words.leader}{'' if epochs == 1 else ' each'}"
+
+
+TWO_LEADERS = ViolationType(
+    code="two-leaders",
+    severity="critical",
+    title="two leaders shared an epoch",
+    impact=lambda of: f"Two {of.words.leaders}{of.in_epochs}",
+    rank=50,
+    data_fault_rule="second leader",
+)
+
+TWO_PRIMARIES = ViolationType(
+    code="two-primaries",
+    severity="critical",
+    title="two primaries took writes at once",
+    impact=lambda of: f"Two primaries took writes for {of.duration}",
+    rank=51,
+    extent=by_number("duration_s"),
+)
+
+EPOCH_REUSED = ViolationType(
+    code="epoch-reused",
+    severity="high",
+    title="a leader was established twice in one epoch",
+    impact=lambda of: f"{of.servers}{of.each} became {of.words.leader} twice{of.in_one_epoch}",
+    rank=40,
+    data_fault_rule="second leader",
+)
+
+
+GUARANTEE = Guarantee(
+    name="unique-leader",
+    statement="No two servers become the {leader} of the same {epoch}.",
+    category="safety",
+    check=check,
+    violation_types=(TWO_LEADERS, TWO_PRIMARIES, EPOCH_REUSED),
+    needs=("epochs",),
+    needs_faults=False,
+    warns_if_unenforced=lambda result: "splits" not in result.stats,  # the headline has those anyway
+    stat_labels={
+        "established": "leaderships",
+        "splits": "times with two primaries",
+        "two_primaries_s": "longest time with two primaries",
+    },
+    held=_held,
+    unharmed=_unharmed,
+)

@@ -1,0 +1,99 @@
+"""Promise `votes`: within an epoch a server's vote, once given, neither changes nor vanishes.
+
+This is section 5.2 of the Raft paper.  The vote that counts is `granted`, which gives an
+epoch to a leader.  Pre-votes and the votes of ZooKeeper's fast leader election grant nothing.
+`checker.guarantees.commitments` says which votes a server has to remember when it dies.
+
+    (4, n2) -> (5, n3)        a vote in a later epoch
+    (5, nobody) -> (5, n3)    the vote of this epoch
+    (5, n3) -> (5, n2)        broken: it changed
+    (5, n3) -> (5, nobody)    broken: it vanished
+    (5, n3) -> (4, n2)        broken: it vanished, with its epoch
+
+While a server runs, the order between its reports and its disk is uncertain.  So each is compared with the last of its
+own kind, and with the last of the other kind only for a changed vote.  At a start, the later one stands for both.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby
+
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.guarantees.commitments import Commitment, Loss, by_server, commitment_in, find_loss, hold
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.results import Result, not_reported
+
+
+def check(table: Table) -> Result:
+    """Follows the votes of each server."""
+    findings, votes = Findings(table, GUARANTEE.name), []
+    for reports in by_server(table):
+        votes += [vote for vote, _ in groupby(filter(None, (getattr(op.value, "granted", None) for op in reports)))]
+        for loss in _losses(table, reports) if votes else ():
+            first, second = _describe(table, loss.lost), _describe(table, loss.later)
+            message = f"{loss.later.op.process} recorded {first}, and then {second}"
+            kind = DOUBLE_VOTE if loss.later.contradicts(loss.lost) else VOTE_FORGOTTEN
+            loss.report(findings, kind, message, epoch=loss.lost.epoch)
+    if not votes:
+        return not_reported(GUARANTEE.name, "no server reported a vote")
+    return findings.result({"votes": sum(vote.to != "nobody" for vote in votes)})
+
+
+def _losses(table: Table, reports: list[Op]) -> Iterator[Loss]:
+    reported: list[Commitment] = []
+    on_disk: list[Commitment] = []
+    are_binding = table.run.binding_reports
+    for op in reports:
+        if op.f == "started":
+            if on_disk and (not reported or on_disk[-1].keeps(reported[-1])):
+                hold(reported, on_disk[-1])
+            elif reported:
+                hold(on_disk, reported[-1])
+        elif vote := commitment_in(op, "granted"):
+            same, other = (on_disk, reported) if op.f == "stored" else (reported, on_disk)
+            loss = find_loss(table, same, vote, are_binding)
+            if loss is None and other and vote.contradicts(other[-1]):
+                loss = find_loss(table, other, vote, are_binding)
+            if loss is not None:
+                yield loss
+                other.clear()
+            hold(same, vote)
+
+
+def _describe(table: Table, vote: Commitment) -> str:
+    return f"{vote.describe_vote(table.run)} ({'on its disk, ' if vote.op.f == 'stored' else ''}op {vote.op.index})"
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+DOUBLE_VOTE = ViolationType(
+    code="double-vote",
+    severity="high",
+    title="a server voted for two leaders in one epoch",
+    impact=lambda of: f"{of.servers}{of.each} voted twice{of.in_one_epoch}",
+    rank=50,
+    data_fault_rule="forgotten state",
+)
+
+VOTE_FORGOTTEN = ViolationType(
+    code="vote-forgotten",
+    severity="high",
+    title="a server forgot its vote",
+    impact=lambda of: f"{of.servers} forgot a vote",
+    rank=90,
+    data_fault_rule="forgotten state",
+)
+
+
+GUARANTEE = Guarantee(
+    name="votes",
+    statement="A server votes for one {leader} in each {epoch}, and never forgets that vote.",
+    category="safety",
+    check=check,
+    violation_types=(DOUBLE_VOTE, VOTE_FORGOTTEN),
+    needs=("votes",),
+    stat_labels={"votes": "votes checked"},
+)

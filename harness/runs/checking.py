@@ -1,0 +1,51 @@
+"""The verdict and the report of a run on hosts.  A test's process uses this too, so it needs no SSH."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from onethrone.checker.results import Reason
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness import HarnessError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.custom import load_guarantees
+from onethrone.harness.report import report_run
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.folder import RunFolder
+
+
+def write_verdict(
+    folder: RunFolder, progress: Progress, failure: str = "", guarantees: Iterable[str] = (), *, report: bool = True
+) -> Verdict:
+    """Check the history of a run's folder, and write results.json and the report.  Raises HarnessError.
+
+    Args:
+        failure: What kept the harness from finishing the run.
+        guarantees: The references of custom promises.
+        report: False leaves the report to the caller, except after a `failure`, which the history may not show.
+    """
+    progress.log("checking the history")
+    with progress.working("checking the history") as work:
+        verdict = check(folder.history, work.advance, guarantees=load_guarantees(guarantees))
+    if failure and verdict.valid is True:
+        why = f"the history broke no promise, but the run did not finish: {failure.splitlines()[0].rstrip('.')}"
+        verdict = msgspec.structs.replace(
+            verdict,
+            valid="unknown",
+            summary=f"Unknown: {why}.",
+            inconclusive=[Reason("harness-failed", why)],
+            headline="",
+            details="",
+        )
+    try:
+        verdict_file.write(verdict, folder.verdict)
+    except OSError as error:
+        raise HarnessError(
+            f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
+            remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
+        ) from None
+    if report or failure:
+        report_run(folder.path, verdict)
+    return verdict

@@ -1,0 +1,213 @@
+"""The controller's side of a candidate's acts: the patterns that its host matches, and the parser of its log.
+
+The model.  The host matches, dates and folds (`work_reports_on_host`), so a candidate that acts 100 times a second
+costs the controller nothing, and its log stays small.  Hosts have no RE2, so `for_host` translates a pattern for
+Python's `re`. Only `error` is matched here, and exceptions are found without it: one may end the work or the renewals,
+and not both. A line with the level of a warning or an error is only a symptom, for stories to quote: faults make such
+lines normal.
+
+>>> for_host(r"term (?<token>[[:digit:]]+) of \\Qa.b\\E\\z")
+'term (?P<token>[0-9]+) of a\\\\.b\\\\Z'
+"""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Literal
+
+import msgspec
+import re2  # type: ignore[import-untyped]
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.harness.systems.lease.work_reports_on_host import NOT_ALONE, plain
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.reports import CandidateReport, HostTime, ProcessStarted, ServerReport, UnreadableLine
+from onethrone.harness.systems.toml_system import patterns
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.log import LOG, WHEN_READ
+
+HOW_TO_FLUSH = (
+    "Flush the output after each line: print(..., flush=True), fflush(stdout), or Flush() on a buffered writer. "
+    "Do not pipe it through grep, sed or tee, and print one ACT in each round of the work loop."
+)
+TOKEN_FORMAT = "A fencing token is a decimal integer, or a hexadecimal one such as 0x1f. Print nothing else after it."
+WHOLE_LINES = (
+    "End all other output with a newline, on stderr too. If your logger adds a prefix, or this line is no act, "
+    "describe the real ones under [patterns]."
+)
+NOT_RUN = (126, 127)
+"""The exit codes of a shell that cannot run a command."""
+
+_TRACEBACK = "Traceback (most recent call last):"
+_UNCAUGHT = re.compile(r"""panic: .|Exception in thread ".*" .|thread '.*' panicked """)
+"""How Go, Java and Rust begin to report an exception.  Python names it after its traceback."""
+_WARNING = re.compile(
+    r"""(?:\b(?:WARN|WARNING|ERROR|FATAL|CRITICAL)\b|level["=: ]+(?:warn|error|fatal)\w*|^[WEF]\d{4} .*?\])\W*(\w.*)"""
+)
+"""The message after a level, in plain logs, logfmt, JSON and klog."""
+_FIELDS = [re.compile(rf'\b{key}"?[=:] ?"((?:[^"\\]|\\.)+)"') for key in ("err(?:or)?", "(?:msg|message)")]
+"""The fields of a structured line that are worth quoting, the best first."""
+
+_POSIX_CLASSES = {
+    "alnum": "0-9A-Za-z",
+    "alpha": "A-Za-z",
+    "blank": r" \t",
+    "digit": "0-9",
+    "graph": "!-~",
+    "lower": "a-z",
+    "print": " -~",
+    "punct": r"!-/:-@\[-`{-~",
+    "space": r"\s",
+    "upper": "A-Z",
+    "word": r"\w",
+    "xdigit": "0-9A-Fa-f",
+}
+_RE2_SYNTAX = re.compile(r"\\Q(?P<quoted>.*?)(?:\\E|$)|\\.|\(\?<|\[:(?P<posix>[a-z]+):\]")
+
+
+def for_host(pattern: str) -> str:
+    """An RE2 pattern in the syntax of Python's `re`, as far as there is one."""
+
+    def translate(match: re.Match[str]) -> str:
+        if match["quoted"] is not None:
+            return re.escape(match["quoted"])
+        return _POSIX_CLASSES.get(match["posix"]) or {r"\z": r"\Z", "(?<": "(?P<"}.get(match[0], match[0])
+
+    return _RE2_SYNTAX.sub(translate, pattern)
+
+
+def pattern_problems(key: str, pattern: object) -> Iterator[str]:
+    """What is wrong with a pattern for `act`, `lead`, `want` or `error`, as phrases to follow its key."""
+    if key == "error":
+        yield from patterns.problems(key, pattern)
+    elif not isinstance(pattern, str) or not pattern.strip() or "\n" in pattern.strip("\n"):
+        yield "needs a regular expression that matches one line"
+    else:
+        yield from _regex_problems(key, pattern.strip("\n"))
+
+
+def _regex_problems(key: str, pattern: str) -> Iterator[str]:
+    try:
+        groups = patterns.RegexPattern(pattern).fields
+        with warnings.catch_warnings(action="error"):
+            re.compile(for_host(pattern), re.ASCII)
+    except re2.error as error:
+        reason = error.args[0]
+        yield f"is not a valid RE2 pattern: {reason.decode(errors='replace') if isinstance(reason, bytes) else reason}"
+    except (re.error, Warning) as error:
+        yield f"is matched on the hosts, so it must be valid in Python's re as well as in RE2: {error}"
+    else:
+        allowed = "none" if key == "want" else "token"
+        yield from (
+            f"has a group {name!r}; it may have {allowed}" for name in groups if (name, allowed) != ("token",) * 2
+        )
+
+
+_Time = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
+
+
+class _Record(msgspec.Struct):
+    """A record of `candidate_on_host`."""
+
+    f: Literal["act", "lead", "want", "ready"] | None = None
+    ready: bool = False
+    since_ns: _Time = 0
+    until_ns: _Time = 0
+    token: int | None = None
+    folded: int = 0
+    gap_ns: int = 0
+    last: bool = False
+    started: int | None = None
+    at_ns: _Time = 0
+    exited: int | None = None
+    probe: int | None = None
+    output: str = ""
+    buffered: int = 0
+    unreadable: str = ""
+    error: str = ""
+    line: str = ""
+
+
+def unwrap(line: str) -> str:
+    """What the candidate itself printed in a line of its log."""
+    return "" if line.startswith(PREFIX) else plain(line)
+
+
+class CandidateLogParser:
+    """Parses a candidate's log, across its restarts.  Implements `LogParser`.
+
+    Args:
+        errors: The patterns of `error`.
+        probed: Whether its acts come from a probe.
+    """
+
+    path = LOG
+
+    def __init__(self, errors: Sequence[patterns.Source] = (), *, probed: bool = False) -> None:
+        self._patterns = patterns.PatternSet("patterns", {"error": errors})
+        self._probed = probed
+        self._errors, self._warnings = ErrorLimiter(), ErrorLimiter()
+        self._in_traceback = False
+        self._process_ns: int | None = None
+        """When the process started that prints now.  None after its exit."""
+
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        if not line.startswith(PREFIX):
+            if message := self._error_in(plain(line)):
+                yield from self._errors.report(WHEN_READ, signature_of(message), plain(line))
+            elif not self._in_traceback and (warning := _WARNING.search(plain(line), 0, LINE_MAX)):
+                text = next((field[1] for key in _FIELDS if (field := key.search(warning[1]))), warning[1])
+                for report in self._warnings.report(WHEN_READ, signature_of(text), text):
+                    yield CandidateReport(WHEN_READ, "symptom", {"kind": "warning", "line": report.line})
+            return
+        try:
+            record = msgspec.json.decode(line[len(PREFIX) :], type=_Record)
+        except JSON_ERRORS:
+            yield UnreadableLine(line[:LINE_MAX], "the record is damaged")
+            return
+        if record.f == "ready":
+            yield CandidateReport(HostTime(record.until_ns), "ready", {"ready": record.ready})
+        elif record.f is not None:
+            yield self._report(record.f, record)
+        elif record.started is not None:
+            self._process_ns = record.at_ns
+            yield ProcessStarted(HostTime(record.at_ns), {"pid": record.started})
+        elif record.exited is not None:
+            self._process_ns = None
+        else:
+            yield from self._problems(record)
+
+    def _error_in(self, text: str) -> str:
+        """The message of the error in a line of the candidate's own; "" if it has none."""
+        ends_traceback = self._in_traceback and text[:1].strip() != "" and text != _TRACEBACK
+        self._in_traceback = text == _TRACEBACK or (self._in_traceback and not ends_traceback)
+        if self._patterns and (error := self._patterns.match_line(text).get("error")):
+            return str(error["message"])
+        return text if ends_traceback or _UNCAUGHT.match(text, 0, LINE_MAX) else ""
+
+    def _report(self, f: Literal["act", "lead", "want"], record: _Record) -> CandidateReport:
+        fields: dict[str, int] = {} if f == "lead" else {"window_ns": max(0, record.until_ns - record.since_ns)}
+        if record.token is not None:
+            fields["token"] = record.token
+        if record.folded:
+            fields |= {"folded": record.folded, "gap_ns": record.gap_ns}
+        if record.last:
+            fields["last"] = True
+        process_ns = None if self._probed and f == "act" else self._process_ns
+        return CandidateReport(HostTime(record.until_ns), f, fields, process_ns)
+
+    def _problems(self, record: _Record) -> Iterator[ServerReport]:
+        if record.buffered:
+            why = f"its output is buffered: {record.buffered} acts arrived at once, so they cannot be dated"
+            yield UnreadableLine(record.line, why, HOW_TO_FLUSH)
+        elif record.unreadable == NOT_ALONE:
+            yield UnreadableLine(record.line, NOT_ALONE, WHOLE_LINES)
+        elif record.unreadable:
+            yield UnreadableLine(record.line, record.unreadable, TOKEN_FORMAT if record.line else "")
+        elif record.probe in NOT_RUN:
+            why = f"its probe cannot be run: {' '.join(record.output.split())}"
+            yield UnreadableLine(record.output, why, "Correct [probe] command, or name its program under [programs].")
+        elif record.error:
+            yield from self._errors.report(WHEN_READ, signature_of(record.error), record.error)

@@ -1,0 +1,139 @@
+"""The table `[guarantees]` of a TOML system.
+
+A promise that the file does not claim is reported, and not judged.  A presumed one (`no-crash`) is judged unless the
+file gives it as "reported".  A file may claim a promise only if its other tables provide what the checker needs.
+
+With `[replication]`, two claims may be limits: `durability = 100` (writes) or `"5s"`, and `unique-leader = "10s"`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS
+from onethrone.checker.interface import Guarantee, Need
+from onethrone.checker.schema import LIMITS
+from onethrone.checker.units import SECONDS_MAX
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import Problem
+from onethrone.harness.systems.interface import GuaranteeSpec
+from onethrone.harness.systems.toml_system import patterns
+from onethrone.harness.systems.toml_system.tables import SystemFile, declared_s
+
+UNENFORCED_ROUNDS = 3
+"""The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
+_WORDS = {"unique-leader": ("always", "strict", "durable"), "no-crash": ("always", "reported")}
+"""The promises that can be claimed with another word than "always"."""
+
+
+def specs_of(file: SystemFile) -> tuple[GuaranteeSpec, ...]:
+    """What the file claims about each promise, as a profile states it."""
+    return tuple(
+        spec_of(file, name) for name in catalog.guarantees_of(AMONG_SERVERS) if catalog.declared_as(name) == name
+    )
+
+
+def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec:
+    """What the file claims about a promise, as a profile states it.  `source` says where its bound comes from."""
+    deadline_s = UNENFORCED_ROUNDS * file.detect_s
+    if (
+        file.guarantees.get(guarantee, "always" if catalog.guarantees()[guarantee].presumed else "reported")
+        == "reported"
+    ):
+        why = (
+            f"{file.name} does not claim it"
+            if guarantee in _declarable()
+            else "a system file cannot provide the data for it"
+        )
+        return GuaranteeSpec(guarantee, "reported", deadline_s, why=why)
+    if not catalog.guarantees()[guarantee].deadline:
+        return GuaranteeSpec(guarantee)
+    deadline_s, formula = file.deadline_s(guarantee) or deadline_s, source or "as its file claims"
+    if file.poll.command and file.log_patterns.keys() - {"error", "alias"}:  # a line of the log can void one answer
+        deadline_s, formula = deadline_s + 2 * file.poll.every_s, f"{formula}, and the time of two polls"
+    elif file.poll.command:
+        deadline_s, formula = deadline_s + file.poll.every_s, f"{formula}, and the time between two polls"
+    return GuaranteeSpec(guarantee, "within", deadline_s, formula)
+
+
+def limits_of(file: SystemFile) -> dict[str, float]:
+    """The claims that are limits, by their names in `checker.schema.Deadlines`."""
+    if file.replication is None and not file.compose:
+        return {}
+    loss, overlap_s = file.guarantees.get("durability"), declared_s(file.guarantees.get("unique-leader"))
+    count, window_s = (loss, None) if type(loss) is int else (None, declared_s(loss))
+    limits = {"lost_writes": count, "lost_writes_s": window_s, "two_primaries_s": overlap_s}
+    return {name: limit for name, limit in limits.items() if limit is not None and 0 <= limit <= SECONDS_MAX}
+
+
+def problems(file: SystemFile) -> Iterator[Problem]:
+    """What is wrong with the claims."""
+    declarable, limited = _declarable(), {LIMITS[name] for name in limits_of(file)}
+    for name, value in file.guarantees.items():
+        if (whole := catalog.declared_as(name)) != name:
+            yield Problem(
+                "guarantees", name, f"is claimed with {whole}; leave it out, and list exceptions in known_limits"
+            )
+        elif name in catalog.guarantees_of(AMONG_SERVERS) and name not in declarable:
+            yield Problem("guarantees", name, "needs a plug-in: patterns cannot provide the data to judge it")
+        elif name not in declarable:
+            yield Problem("guarantees", name, f"there is no such promise{toml.did_you_mean(name, declarable)}")
+        elif declarable[name].deadline and not 0 < (file.deadline_s(name) or 0) <= 86_400:
+            yield Problem("guarantees", name, f'needs the longest time that it may take, as in "10s", not {value!r}')
+        elif not (declarable[name].deadline or name in limited or value in (words := _WORDS.get(name, ("always",)))):
+            limit = ', or with [replication] a limit such as "5s"' if name in LIMITS.values() else ""
+            yield Problem("guarantees", name, f"needs {' or '.join(map(json.dumps, words))}{limit}, not {value!r}")
+    for name, guarantee in declarable.items():
+        if name in file.guarantees:
+            yield from (Problem("guarantees", name, why) for why in _unmet_needs(file, guarantee))
+
+
+def needs(file: SystemFile) -> dict[str, str]:
+    """Each promise that a file may claim, with what this one lacks for that, or ""."""
+    return {
+        name: ["", *_unmet_needs(file, guarantee)][-1]
+        for name, guarantee in _declarable().items()
+        if not guarantee.presumed
+    }
+
+
+def _declarable() -> dict[str, Guarantee]:
+    """The promises that patterns and clients can provide enough information to judge, by name."""
+    guarantees = catalog.guarantees_of(AMONG_SERVERS)
+    return {
+        name: guarantee
+        for name, guarantee in guarantees.items()
+        if "internals" not in guarantee.needs and catalog.declared_as(name) == name
+    }
+
+
+def _unmet_needs(file: SystemFile, guarantee: Guarantee) -> list[str]:
+    """What the file lacks to provide the needs of a promise that it may claim."""
+    has_epochs = any(patterns.captures(source, "epoch") for source in file.sources("leads", "no_leader", "epoch"))
+    has_votes = bool(file.sources("votes"))
+    requirements: dict[Need, tuple[bool, str]] = {
+        "epochs": (
+            has_epochs or file.replication is not None,  # writes prove two primaries
+            "needs a group epoch in [patterns] leads, to show what a server leads",
+        ),
+        "restarts": (has_epochs, "needs a group epoch in [patterns], to show which epoch a server is in"),
+        "votes": (has_votes, "needs [patterns] votes, to show them"),
+        "disk": (
+            bool((file.stored.epoch and has_epochs) or (file.stored.votes and has_votes)),
+            "needs [stored] and [patterns] that both show epochs, or both show votes",
+        ),
+        "clients": (file.clients is not None, "needs [clients], to write and read values"),
+        "appends": (
+            file.clients is None or bool(file.clients.command or file.clients.append),
+            "needs [clients] append, to add a value to a list",
+        ),
+        "step-downs": (
+            bool(file.sources("no_leader", "steps_down")),
+            "needs a pattern steps_down or no_leader, to show a leader giving up",
+        ),
+    }
+    is_known = file.compose and not file.sources("leads")  # a known system has its own reader and clients
+    needs = set(guarantee.needs) - ({"epochs", "step-downs", "clients"} if is_known else set())
+    return [why for need, (is_met, why) in requirements.items() if need in needs and not is_met]

@@ -1,0 +1,92 @@
+"""Servers whose clock lies."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import VDSO
+from onethrone.nemesis.fault_types.interface import (
+    DefaultUse,
+    Fault,
+    FaultError,
+    FaultTemplate,
+    OnServers,
+    Param,
+    Params,
+    log_uniform,
+)
+from onethrone.nemesis.formatting import join_names
+
+JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
+
+_PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE: ""}
+
+
+class ServerClockFault(OnServers):
+    name = "clock"
+    noun = "clock skew"
+    doc = "The server's clocks jump ahead, drift, freeze, or strobe (stop and jump in turn)."
+    backends = (VDSO,)
+    params = {
+        "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
+        "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),
+        "rate": Param("skew: its seconds to a true second", 0.5, 10, optional=True),
+        "period_ms": Param("strobe: how long it stops before it leaps", 10, 10_000, optional=True),
+    }
+    effect = "clock"
+    deposing = (FaultTemplate(name, "leader", variant=FREEZE),)
+    others = (
+        FaultTemplate(name, "leader", variant=JUMP),
+        FaultTemplate(name, "followers", variant=JUMP),
+        FaultTemplate(name, "leader", variant=SKEW),
+        FaultTemplate(name, "minority", variant=SKEW),
+        FaultTemplate(name, "random", variant=STROBE),
+        FaultTemplate(name, "follower", variant=FREEZE),
+    )
+    simplicity = 5
+    request = {"do": "clock"}
+    default_use = (
+        DefaultUse.ALWAYS & ~DefaultUse.CANDIDATES
+    )  # whether it works on a candidate shows only once that runs
+    simulation = "ClockFault"
+    not_attached = "the server was not started with a clock that can be skewed"
+
+    def check_params(self, fault: Fault) -> None:
+        change = fault.params["change"]
+        needed = _PARAM_OF_CHANGE[change]
+        extra = set(fault.params) - {"change", needed}
+        if extra:
+            raise FaultError("params", f"a {change} of a clock has no {sorted(extra)[0]}")
+        if needed and needed not in fault.params:
+            raise FaultError("params", f"a {change} of a clock needs {needed}")
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        if params["change"] == STROBE:
+            return {"delay_s": params["period_ms"] / 1000}
+        if params["change"] == JUMP:
+            return {"delay_s": params["offset_ms"] / 1000}
+        return {"drift": abs(params["rate"] - 1) if params["change"] == SKEW else 1.0}
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        by_variant: dict[str, Params] = {
+            JUMP: {"change": JUMP, "offset_ms": log_uniform(rng, 500, 60_000)},
+            SKEW: {"change": SKEW, "rate": rng.choice((0.5, 0.7, 0.9, 1.2, 2.0, 4.0))},
+            STROBE: {"change": STROBE, "period_ms": log_uniform(rng, 50, 800)},
+            FREEZE: {"change": FREEZE},
+        }
+        return by_variant.get(variant, {})
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        if "backend" not in evidence:
+            return ""
+        lead_s, rate = evidence["lead_ms"] / 1000, evidence["rate"]
+        return f"it read {lead_s:+.3f} s, and ran at the rate {rate:.2f} ({evidence['backend']})"
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        many = len(hosts) > 1
+        clock = f"{join_names(hosts)}'s clock{'s' if many else ''}"
+        if begins:
+            return f"{clock} {'are' if many else 'is'} skewed ({value.get('change', self.name)})"
+        return f"{clock} {'run' if many else 'runs'} normally again"

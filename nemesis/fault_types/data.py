@@ -1,0 +1,125 @@
+"""Servers whose data is wiped, put back from an earlier copy, truncated, or changed by one bit.
+
+All four kill the server, change its data directory, and start it on that data when they end.  If it exits or does not
+rejoin, it gets its good data back (`nemesis.injector.data_faults`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import DATA_COPY, DATA_DIR
+from onethrone.nemesis.fault_types.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.formatting import count
+
+FILE = Param(
+    "a name or path in the data directory, with `*` for any text; by default a recent file",
+    text=r"[^\x00-\x1f]{1,200}",
+    optional=True,
+)
+SIZE_MAX = 1e12
+COPY_AT = "copy_at_s"
+COPIES_MAX = 8
+"""Maximum number of different `copy_at_s` in a schedule: each is a copy on every host."""
+
+
+def _templates(name: str) -> tuple[FaultTemplate, ...]:
+    return FaultTemplate(name, "leader"), FaultTemplate(name, "follower")
+
+
+class DataFault(OnServers):
+    """What the four kinds share."""
+
+    backends = (DATA_DIR,)
+    effect = "down"
+    conflicts = {
+        "power-cut": "a power cut would take the changed data, or the copy of the good data",
+        **dict.fromkeys(("disk-full", "disk-slow", "disk-failing"), "data can be changed only on a disk that works"),
+    }
+    not_attached = "the data of an attached server is never changed"
+    hits_services = False
+    stop_verbs = ("is started again on that data", "are started again on that data")
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"down": list(hosts)}, {"data": list(hosts)}]
+
+    def history_fields(self, params: Params) -> dict[str, Any]:
+        return {"corrupts": True} if "file" in self.params else {}
+
+    def check_params(self, fault: Fault) -> None:
+        file = fault.params.get("file", "")
+        if file.startswith("/") or ".." in file.split("/"):
+            raise FaultError("params.file", f"{file!r} is not inside the data directory; give a relative path")
+
+
+class Wipe(DataFault):
+    name = "wipe"
+    doc = "The server is killed, and restarts without its data."
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and loses all its data", "are killed and lose all their data")
+    stop_verbs = ("is started again without data", "are started again without data")
+    simulation = "Wipe"
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"{count(evidence['deleted_files'], 'file')} deleted"
+
+
+class Restore(DataFault):
+    name = "restore"
+    doc = "The server is killed, and restarts with an earlier copy of its data."
+    backends = (DATA_COPY,)
+    params = {COPY_AT: Param("when to make the copy; by default as the schedule begins", 0, 1e7, optional=True)}
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and gets an earlier copy of its data", "are killed and get earlier copies of their data")
+    simulation = "Restore"
+
+    def check_params(self, fault: Fault) -> None:
+        copy_at_s = fault.params.get(COPY_AT, 0)
+        if copy_at_s and copy_at_s >= fault.at_s:
+            raise FaultError("params.copy_at_s", f"{copy_at_s:g} s is not before the fault, at {fault.at_s:g} s")
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"{count(evidence['changed_files'], 'file')} set back by {evidence['copy_age_s']:.1f} s"
+
+
+class Truncate(DataFault):
+    name = "truncate"
+    noun = "file truncation"
+    doc = "The server is killed, and restarts with one of its files cut short."
+    params = {
+        "file": FILE,
+        "bytes": Param("how much content it loses; by default up to 4096", 1, SIZE_MAX, optional=True, whole=True),
+    }
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and has a file truncated", "are killed and have files truncated")
+    simulation = "Truncate"
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"{evidence['file']} lost its last {count(evidence['cut_bytes'], 'byte')}"
+
+
+class BitFlip(DataFault):
+    name = "bitflip"
+    noun = "bit flip"
+    doc = "The server is killed, and restarts with one bit of a file flipped."
+    params = {
+        "file": FILE,
+        "offset": Param("which byte; below 0, counted from the end", -SIZE_MAX, SIZE_MAX, optional=True, whole=True),
+        "bit": Param("which bit of that byte; 0 is the lowest", 0, 7, optional=True, whole=True),
+    }
+    alone = _templates(name)
+    request = {"do": "data", "change": name}
+    start_verbs = ("is killed and has a bit flipped in a file", "are killed and have bits flipped in files")
+    simulation = "BitFlip"
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"bit {evidence['bit']} of byte {evidence['offset']} in {evidence['file']} flipped"
+
+
+def copy_times(faults: Iterable[Fault]) -> list[float]:
+    """When the servers' data has to be copied for these faults, in seconds since the schedule began."""
+    return sorted({float(fault.params.get(COPY_AT, 0)) for fault in faults if fault.type == Restore.name})

@@ -1,0 +1,28 @@
+"""Servers whose disk fails."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import SECCOMP
+from onethrone.nemesis.fault_types.interface import FaultTemplate, OnServers
+from onethrone.nemesis.formatting import describe_syncs
+
+
+class DiskFailing(OnServers):
+    name = "disk-failing"
+    noun = "failing disk"
+    doc = "Each sync, such as fsync, fails with an I/O error. A server that exits restarts at the end."
+    backends = (SECCOMP,)
+    effect = "disk"
+    others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
+    style = "down"
+    request = {"do": "syncs", "fails": True}
+    start_verbs = ("cannot write to its disk", "cannot write to their disks")
+    stop_verbs = ("can write to its disk again", "can write to their disks again")
+    simulation = "FailingDisk"
+    not_attached = "its syncs can fail only if the run starts it"
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_syncs(evidence, "failed")

@@ -1,0 +1,22 @@
+"""Hosts that are frozen, with all that runs on them."""
+
+from __future__ import annotations
+
+from onethrone.nemesis.fault_types.backends import FREEZE
+from onethrone.nemesis.fault_types.interface import POWER_COMMAND, DefaultUse, FaultTemplate, OnServers
+
+
+class Freeze(OnServers):
+    name = "freeze"
+    noun = "host freeze"
+    doc = "The whole host is suspended, like a migrating virtual machine."
+    backends = (FREEZE,)
+    effect = "paused"
+    deposing = (FaultTemplate(name, "leader"),)
+    others = (FaultTemplate(name, "follower"), FaultTemplate(name, "minority"))
+    permanent = (FaultTemplate(name, ""),)
+    request = {"do": "freeze", "by": POWER_COMMAND}
+    start_verbs = ("is frozen with its host", "are frozen with their hosts")
+    stop_verbs = ("resumes", "resume")
+    default_use = DefaultUse.SWARM_DEPOSING
+    simulation = "Pause"

@@ -1,0 +1,57 @@
+"""Hosts whose own wall clock is wrong."""
+
+from __future__ import annotations
+
+import random
+
+from onethrone.nemesis.fault_types.backends import HOST_CLOCK
+from onethrone.nemesis.fault_types.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
+
+JUMP, DRIFT = "jump", "drift"
+HOUR_MS = 3_600_000
+
+_PARAM_OF_CHANGE = {JUMP: "offset_ms", DRIFT: "rate"}
+_PARAMS_BY_VARIANT: dict[str, Params] = {
+    "ahead": {"change": JUMP, "offset_ms": HOUR_MS},
+    "back": {"change": JUMP, "offset_ms": -HOUR_MS},
+    "fast": {"change": DRIFT, "rate": 1.1},
+    "slow": {"change": DRIFT, "rate": 0.9},
+}
+
+
+class HostClockFault(OnServers):
+    name = "host-clock"
+    noun = "host clock skew"
+    doc = "The whole host's wall clock jumps or drifts."
+    backends = (HOST_CLOCK,)
+    params = {
+        "change": Param("what happens to it", choices=(JUMP, DRIFT)),
+        "offset_ms": Param("jump: how far ahead; below 0, back", -86_400_000, 86_400_000, optional=True),
+        "rate": Param("drift: its seconds to a true second", 0.5, 2, optional=True),
+    }
+    effect = "clock"
+    others = (
+        FaultTemplate(name, "leader", variant="ahead"),
+        FaultTemplate(name, "leader", variant="back"),
+        FaultTemplate(name, "followers", variant="back"),
+        FaultTemplate(name, "leader", variant="fast"),
+        FaultTemplate(name, "minority", variant="slow"),
+    )
+    conflicts = {"clock": "a server's clock is skewed against that of its host, which has to be right"}
+    request = {"do": "host-clock"}
+    start_verbs = ("has a wrong host clock", "have wrong host clocks")
+    stop_verbs = ("has the right time again", "have the right time again")
+    simulation = "HostClockFault"
+
+    def check_params(self, fault: Fault) -> None:
+        change = fault.params["change"]
+        if set(fault.params) != {"change", _PARAM_OF_CHANGE[change]}:
+            raise FaultError("params", f"a {change} of a host's clock needs {_PARAM_OF_CHANGE[change]}, and no more")
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        if params["change"] == JUMP:
+            return {"delay_s": abs(params["offset_ms"]) / 1000}
+        return {"drift": abs(params["rate"] - 1)}
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        return _PARAMS_BY_VARIANT.get(variant, {})

@@ -1,0 +1,38 @@
+"""Hosts that die with their servers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import NFT
+from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, OnServers
+from onethrone.nemesis.formatting import count
+
+
+class HostKill(OnServers):
+    name = "host-kill"
+    noun = "host crash"
+    doc = "The server is killed, and its host falls silent, without a TCP reset."
+    backends = (NFT,)
+    effect = "down"
+    deposing = (FaultTemplate(name, "leader"),)
+    others = (FaultTemplate(name, "previous-leader"), FaultTemplate(name, "follower"))
+    permanent = (FaultTemplate(name, ""),)
+    simplicity = 4
+    request = {"do": "kill", "how": "kill", "isolate": True}
+    start_verbs = ("dies with its host", "die with their hosts")
+    default_use = DefaultUse.ALWAYS
+    simulation = "HostKill"
+    synonyms = ("reboot",)
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_connections_left(evidence)
+
+
+def describe_connections_left(evidence: Mapping[str, Any]) -> str:
+    """A note for the report if the host's kernel could not forget its old connections; otherwise empty."""
+    if "connections_left" not in evidence:
+        return ""
+    connections = count(evidence["connections_left"], "old connection")
+    return f"unlike a rebooted machine, it may still close {connections}, because its kernel cannot drop them"

@@ -1,0 +1,55 @@
+"""Servers that their peers reach, but their clients do not."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import REJECT
+from onethrone.nemesis.fault_types.interface import PORT, Effects, Fault, FaultTemplate, OnServers, Params, Request
+
+
+class IsolateClients(OnServers):
+    """The run adds to each request which ports clients use, and who is spared (`harness.runs.deployment`)."""
+
+    name = "isolate-clients"
+    noun = "client cut-off"
+    doc = "The server is cut off from its clients, but not from its peers. A store's clients are the candidates."
+    backends = (REJECT,)
+    params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
+    effect = "-"
+    hides_server = True
+    hits_services = False
+    usual_targets = "leader"
+    others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "all", high=0.6))
+    request = {"do": "net"}
+    start_verbs = ("is cut off from its clients", "are cut off from their clients")
+    stop_verbs = ("can be reached by clients again", "can be reached by clients again")
+    simulation = "IsolateClients"
+
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+        return {host: list(candidates) for host in hosts if candidates}
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"degraded" if "port" in params else "drops": grudge}] if grudge else []
+
+    def history_fields(self, params: Params) -> dict[str, Any]:
+        return {"cuts_clients": True}
+
+    def requests(
+        self,
+        fault: Fault,
+        hosts: Sequence[str],
+        grudge: Mapping[str, Sequence[str]],
+        addresses: Mapping[str, Sequence[str]],
+    ) -> dict[str, Request]:
+        return {
+            host: {
+                **self.request,
+                "fault": fault.id,
+                "links": {address: {"drop": True} for other in grudge.get(host, ()) for address in addresses[other]},
+                "clients": {"ports": [fault.params["port"]]} if "port" in fault.params else {},
+                **fault.params,
+            }
+            for host in hosts
+        }

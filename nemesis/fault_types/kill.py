@@ -1,0 +1,38 @@
+"""Servers that are killed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.fault_types.interface import PROCESS, DefaultUse, FaultTemplate, OnPrograms, Params
+
+
+class Kill(OnPrograms):
+    name = "kill"
+    doc = "The server is killed (SIGKILL), and restarts at the end."
+    effect = "down"
+    deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "majority-with-leader"))
+    others = (
+        FaultTemplate(name, "follower", low=0.1),
+        FaultTemplate(name, "previous-leader", low=0.1),
+        FaultTemplate(name, "elected", low=0.1),
+        FaultTemplate(name, "all", low=0.1, high=0.4),
+    )
+    permanent = (FaultTemplate(name, ""),)
+    simplicity = 0
+    request = {"do": "kill", "how": "kill"}
+    start_verbs = ("is killed", "are killed")
+    default_use = DefaultUse.ALWAYS
+    simulation = "Kill"
+    synonyms = ("crash",)
+
+    def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """A server may end with one of its programs, as a container does with its process 1."""
+        ended = [host for host, own in evidence.items() if own.get("gone")] if PROCESS in params else []
+        effects = {"down": ended, "program": [host for host in evidence if host not in ended]}
+        return {"effects": [{name: hosts} for name, hosts in effects.items() if hosts]} if ended else {}
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        has_ended = "pids" in evidence and evidence["gone"]
+        return "the whole server ended with it" if has_ended else super().describe_evidence(evidence)

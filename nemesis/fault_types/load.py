@@ -1,0 +1,41 @@
+"""Bursts of writes.  The run's clients cause them (`harness.workloads.bursts`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import CLIENTS
+from onethrone.nemesis.fault_types.interface import OnServers, Param, Params
+
+WORKLOAD = "workload"
+"""Who gets its requests, in place of an injector."""
+IN_FLIGHT = 3
+"""Number of writes that one writer sends without waiting for an answer."""
+
+
+class Load(OnServers):
+    name = "load"
+    noun = "burst of writes"
+    synonyms = ("burst",)
+    doc = "Extra clients write at the server, hundreds of times a second. This does not count as a fault."
+    backends = (CLIENTS,)
+    params = {
+        "writers": Param(f"writers at each server, each with {IN_FLIGHT} writes in flight", 1, 50, whole=True),
+        "writes": Param("write faster, and stop after this many tries", 1, 20_000, optional=True, whole=True),
+    }
+    effect = "-"
+    is_load = True
+    usual_targets = "leader"
+    not_attached = "it would leave thousands of values in a server that somebody else runs"
+    hits_services = False
+    request = {"do": "load", "by": WORKLOAD}
+    start_verbs = ("gets a burst of writes", "get a burst of writes")
+    stop_verbs = ("gets the usual writes again", "get the usual writes again")
+    simulation = "Load"
+
+    def history_fields(self, params: Params) -> dict[str, Any]:
+        return {"is_load": True}
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return f"{evidence['acknowledged']:,} of {evidence['sent']:,} acknowledged"

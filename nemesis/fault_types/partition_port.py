@@ -1,0 +1,35 @@
+"""A partition of a single port, as a kind that storms can be asked for."""
+
+from __future__ import annotations
+
+import random
+
+from onethrone.nemesis.fault_types.interface import PORT, FaultTemplate, OnLinks, Params
+
+
+class PartitionPort(OnLinks):
+    name = "partition-port"
+    noun = "cut"
+    link_state = "cut"
+    healed_state = "restored"
+    doc = "A partition of a single port."
+    params = {"port": PORT._replace(optional=False)}
+    others = (
+        FaultTemplate(name, "leader", "deaf"),
+        FaultTemplate(name, "leader", "isolate"),
+        FaultTemplate(name, "leader", "link"),
+        FaultTemplate(name, "follower", "isolate"),
+        FaultTemplate(name, "", "shatter", 0.2, 0.6),
+    )
+    style = "partition"
+    simulation = "PartitionPort"
+
+    def link(self, params: Params) -> Params:
+        return {"drop": True}
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        """The ports of the simulated servers.  A run on hosts draws again, from those of its system."""
+        return {"port": rng.choice((2888, 3888))}
+
+    def simulation_of(self, params: Params) -> str:
+        return self.simulation

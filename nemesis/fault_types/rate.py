@@ -1,0 +1,39 @@
+"""Links that drop what is over a rate."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import LIMIT
+from onethrone.nemesis.fault_types.interface import (
+    BURST_BYTES,
+    BYTES_PER_S,
+    DefaultUse,
+    FaultTemplate,
+    OnLinks,
+    Params,
+    log_uniform,
+)
+
+
+class Rate(OnLinks):
+    name = "rate"
+    noun = "bandwidth limit"
+    link_state = "limited in bandwidth"
+    doc = "Packets beyond a rate are dropped."
+    backends = (LIMIT,)
+    params = {"bytes_per_s": BYTES_PER_S}
+    others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
+    simplicity = 8
+    default_use = DefaultUse.ALWAYS
+    simulation = "RateLimit"
+
+    def link(self, params: Params) -> dict[str, Any]:
+        return {"bytes_per_s": params["bytes_per_s"]}
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": BURST_BYTES / params["bytes_per_s"]}
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        return {"bytes_per_s": log_uniform(rng, 1_000, 50_000)}

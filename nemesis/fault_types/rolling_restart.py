@@ -1,0 +1,40 @@
+"""Servers that are restarted one after the other."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from onethrone.nemesis.fault_types.interface import DefaultUse, Fault, FaultError, FaultTemplate, OnServers
+
+
+class RollingRestart(OnServers):
+    """Its parts are as many restarts as there are servers, and each resolves its target when it starts."""
+
+    name = "rolling-restart"
+    noun = "rolling restart"
+    doc = "Servers are stopped and restarted one at a time; with the target `oldest`, each one once."
+    effect = "down"
+    usual_targets = "oldest"
+    deposing = (FaultTemplate(name, "oldest", low=0.8), FaultTemplate(name, "leader", low=0.8))
+    request = {"do": "kill", "how": "stop"}
+    start_verbs = ("is stopped", "are stopped")
+    default_use = DefaultUse.ALWAYS
+    simulation = "GracefulStop"
+
+    def check_params(self, fault: Fault) -> None:
+        if fault.for_s is None:
+            raise FaultError("for_s", f"a {self.name} has to end")
+
+    def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
+        turn_s = (fault.for_s or 0.0) / servers
+        return [
+            msgspec.structs.replace(
+                fault,
+                id=f"{fault.id}_{turn + 1}" if turn else fault.id,
+                at_s=round(fault.at_s + turn * turn_s, 3),
+                for_s=round(turn_s / 2, 3),
+            )
+            for turn in range(servers)
+        ]

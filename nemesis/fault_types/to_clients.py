@@ -1,0 +1,175 @@
+"""Servers whose clients get their answers late, out of order or damaged.
+
+The clients of a store are the candidates.  A fault that is aimed at a candidate hits what every server of the store
+sends to it.  One that is aimed at a server of the store hits what that server sends to every candidate.  Without a
+lease, it hits the server's ports for clients, as `isolate-clients` does.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar
+
+from onethrone.nemesis.fault_types.backends import DELAY_LINE
+from onethrone.nemesis.fault_types.corrupt import Corrupt
+from onethrone.nemesis.fault_types.delay import Delay
+from onethrone.nemesis.fault_types.interface import (
+    DELAY_MS,
+    AtSender,
+    DefaultUse,
+    Effects,
+    Fault,
+    FaultError,
+    FaultTemplate,
+    OnServers,
+    Params,
+    Request,
+    by_sender,
+    log_uniform,
+)
+from onethrone.nemesis.fault_types.reorder import Reorder
+from onethrone.nemesis.formatting import describe_packets, join_names
+from onethrone.nemesis.targets import ClusterView
+
+
+class ToClients(OnServers):
+    """Does to the packets for clients what `model` does to those between hosts."""
+
+    model: ClassVar[AtSender]
+    backends = (DELAY_LINE,)
+    effect = "degraded"
+    hides_server = True
+    hits_services = False
+    usual_targets = "leader"
+    request: ClassVar[Request] = {"do": "net", "backend": DELAY_LINE.name}
+
+    def __init_subclass__(cls) -> None:
+        if "params" not in vars(cls):
+            cls.params = {name: param for name, param in cls.model.params.items() if name != "port"}
+        if "others" not in vars(cls):
+            cls.others = (FaultTemplate(cls.name, "leader"), FaultTemplate(cls.name, "follower"))
+
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+        senders = {host: [store for store in stores if store in hosts or host in hosts] for host in candidates}
+        return {host: stores for host, stores in senders.items() if stores}
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{self.effect: grudge}] if grudge else []
+
+    def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
+        return list(by_sender(grudge)) or hosts
+
+    def history_fields(self, params: Params) -> dict[str, Any]:
+        return {"cuts_clients": True}
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        return self.model.size(params)
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        return self.model.pick_params(rng, variant)
+
+    def link(self, params: Params) -> dict[str, Any]:
+        """As `OnLinks.link`."""
+        return self.model.link(params)
+
+    def requests(
+        self,
+        fault: Fault,
+        hosts: Sequence[str],
+        grudge: Mapping[str, Sequence[str]],
+        addresses: Mapping[str, Sequence[str]],
+    ) -> dict[str, Request]:
+        request, link = {**self.request, "fault": fault.id}, self.link(fault.params)
+        of_stores = {
+            store: request | {"links": {address: link for host in candidates for address in addresses[host]}}
+            for store, candidates in by_sender(grudge).items()
+        }
+        return of_stores or {host: request | {"clients": {"link": link}} for host in hosts}
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        sender, receivers = _ends(hosts, value)
+        return f"the links from {sender} to {receivers} are {self.model.link_state if begins else 'back to normal'}"
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_packets(evidence)
+
+
+class DelayClients(ToClients):
+    name = "delay-clients"
+    noun = "delay of clients"
+    doc = "A `delay` of the packets from the server to its clients."
+    model = Delay()
+
+
+class ReorderClients(ToClients):
+    name = "reorder-clients"
+    noun = "reordering for clients"
+    doc = "A `reorder` of the packets from the server to its clients."
+    model = Reorder()
+
+
+class CorruptClients(ToClients):
+    name = "corrupt-clients"
+    noun = "corruption for clients"
+    doc = "A `corrupt` of the packets from the server to its clients."
+    model = Corrupt()
+
+
+class SlowStore(ToClients):
+    name = "slow-store"
+    noun = "slow store"
+    doc = "The store executes requests, but answers late. Aim it at candidates, or at servers of the store."
+    model = Delay()
+    params = {
+        "delay_ms": DELAY_MS._replace(doc="each answer's delay; by default, until the end", optional=True),
+        "jitter_ms": Delay.params["jitter_ms"],
+    }
+    others = (
+        FaultTemplate(name, "leader"),
+        FaultTemplate(name, "leader", variant="never"),
+        FaultTemplate(name, "all", high=0.6),
+    )
+    request = ToClients.request | {"only_data": True}
+    default_use = DefaultUse.STORES | DefaultUse.CANDIDATES
+    hits_services = True
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """The clients of deciders on hosts of their own are the members.  Other services have none that we know."""
+        stores = [host for host in view.coordinators if host in view.services]
+        hosts = tuple(host for host in hosts if host in stores or host not in view.services)
+        return (hosts, self.grudge(hosts, stores, view.servers)) if stores else super().aim(params, hosts, view, rng)
+
+    def check_params(self, fault: Fault) -> None:
+        if "jitter_ms" in fault.params and "delay_ms" not in fault.params:
+            raise FaultError("params", "jitter_ms needs delay_ms; without a delay, no answer comes at all")
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        return super().size(params) if "delay_ms" in params else None
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        return {} if variant == "never" else {"delay_ms": log_uniform(rng, 100, 2000)}
+
+    def link(self, params: Params) -> dict[str, Any]:
+        return super().link(params) if "delay_ms" in params else {"hold": {}}
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        who, whom = _ends(hosts, value)
+        ending = "s" if value.get("grudge") or len(hosts) == 1 else ""
+        if not begins:
+            return f"{who} answer{ending} {whom} in time again"
+        if not isinstance(value.get("delay_ms"), int | float):
+            return f"{who} stop{ending} answering {whom}"
+        return f"{who} answer{ending} {whom} {value['delay_ms'] / 1000:g} s late"
+
+
+def _ends(hosts: list[str], value: Mapping[str, Any]) -> tuple[str, str]:
+    """Who sends the packets that a fault hits, and who receives them."""
+    grudge = value.get("grudge")
+    return ("the store", join_names(list(grudge))) if grudge else (join_names(hosts), "clients")
+
+
+TO_CLIENTS = tuple(fault_type.name for fault_type in ToClients.__subclasses__())
+"""The names of these kinds."""

@@ -1,1 +1,0 @@
-"""The kinds of fault.  Every kind in a module of this package is registered (`nemesis.faults.KINDS`)."""

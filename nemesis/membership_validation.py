@@ -1,0 +1,178 @@
+"""Which faults of a schedule are impossible because of who is a member by then.
+
+The model.  Walk through the faults in the order of their starts, and assume that every change succeeds.  A server is
+known by its host, or only as "the one that f2 chose".  It is a *spare*, a *member*, *removed*, or *unknown*: once the
+leader has been removed, nobody can tell before the run whether n1 is still a member.  The rules:
+
+1.  Only a member can be removed or replaced, and the last one cannot be removed.
+2.  A member cannot be added.  Nor can a server join on a host that a permanent fault holds down.
+3.  The targets `spare` and `removed` need such a host.  A spare has no server to kill or pause.
+4.  What is unknown is possible.
+5.  A smaller schedule (`Schedule.only`) also lacks the faults that need one which it leaves out.  It has no fewer
+    voters than the original ever had, or `VOTERS_MIN`: a cluster of two fails for reasons of its own.
+
+Example: n4 is removed before it is added.
+
+    >>> faults = [Fault("f1", "remove-member", 1.0, None, "n4"), Fault("f2", "add-member", 2.0, None, "spare")]
+    >>> impossible(faults, 3)
+    {'f1': 'n4 is a spare host, which no earlier fault adds'}
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from onethrone.nemesis import target_lists
+from onethrone.nemesis.fault_types.members import MembershipFaultType, spares_needed
+from onethrone.nemesis.faults import FAULT_TYPES, Fault
+from onethrone.nemesis.targets import REMOVED, SPARE
+
+VOTERS_MIN = 3
+_MEMBER, _UNKNOWN = "member", "unknown"
+_CHOSEN = "@"
+"""Begins the name of a server that is known only by the fault that chose it."""
+
+
+def impossible(
+    faults: Sequence[Fault], servers: int, hosts: Sequence[str] = (), voters_min: int = 1, services: Sequence[str] = ()
+) -> dict[str, str]:
+    """By id, why a fault is impossible.  Later faults are judged as if it were left out.
+
+    Args:
+        faults: In the order of their starts.
+        servers: The number of members at the start.
+        hosts: All hosts, with the spares last.  By default those of a lab.
+        voters_min: The number of members that a removal must leave.
+        services: The hosts of services, which are never members.
+    """
+    lab = [f"n{number}" for number in range(1, servers + spares_needed(faults, servers) + 1)]
+    roster = _Roster(hosts or lab, servers, voters_min, services)
+    return {fault.id: why for fault in faults if (why := roster.take(fault))}
+
+
+def voters_to_keep(faults: Sequence[Fault], servers: int) -> int:
+    """The number of voters that rule 5 leaves to a schedule that is made from this one."""
+    fewest = count = servers
+    for fault_type in filter(None, map(_membership_fault_type, faults)):
+        count += fault_type.adds - fault_type.removes
+        fewest = min(fewest, count)
+    return max(1, min(VOTERS_MIN, fewest))
+
+
+def lost_with(faults: Sequence[Fault], kept: Collection[str]) -> set[str]:
+    """The ids of the kept faults that refer to what a left-out change did: to its new server, or to the freed host."""
+    gone = {fault.id: _membership_fault_type(fault) for fault in faults if fault.id not in kept}
+    lost = set()
+    for fault in (fault for fault in faults if fault.id in kept):
+        own = _membership_fault_type(fault)
+        for reference in filter(
+            None, (target_lists.reference_of(term.name) for term in target_lists.parse(fault.targets))
+        ):
+            fault_type = gone.get(reference.fault)
+            if fault_type and (
+                (own and not own.removes) or (fault_type.adds and (not fault_type.removes or reference.position == 2))
+            ):
+                lost.add(fault.id)
+    return lost
+
+
+def _membership_fault_type(fault: Fault) -> MembershipFaultType | None:
+    fault_type = FAULT_TYPES.get(fault.type)
+    return fault_type if isinstance(fault_type, MembershipFaultType) else None
+
+
+def _stops_server(fault: Fault) -> bool:
+    return FAULT_TYPES[fault.type].effect in ("down", "paused")
+
+
+class _Roster:
+    """What is known of each server after the faults so far."""
+
+    def __init__(self, hosts: Sequence[str], servers: int, voters_min: int, services: Sequence[str]) -> None:
+        self._status = {host: _MEMBER if index < servers else SPARE for index, host in enumerate(hosts)}
+        self._status |= dict.fromkeys(services, _UNKNOWN)
+        self._aimed: dict[str, list[str]] = {}
+        self._held: dict[str, str] = {}
+        """By server, the permanent fault that keeps it from running."""
+        self._count, self._removed, self._voters_min = servers, 0, voters_min
+
+    def take(self, fault: Fault) -> str:
+        """Applies the fault, or returns why it is impossible."""
+        names = [term.name for term in target_lists.parse(fault.targets)]
+        if SPARE in names and not self._having(SPARE):
+            return "no spare host is left"
+        if REMOVED in names and self._removed <= 0:
+            return "no removed server is left at that time"
+        servers = [server for index, name in enumerate(names) for server in self._servers(name, f"{fault.id}.{index}")]
+        fault_type = _membership_fault_type(fault)
+        if fault_type:  # of a replacement's two hosts, it means the one that it can change
+            servers = sorted(servers, key=lambda server: (self._status.get(server) == REMOVED) == fault_type.removes)[
+                :1
+            ]
+        if why := self._refusal(fault, fault_type, servers):
+            return why
+        if fault_type and servers:
+            servers = self._change(fault, fault_type, servers[0])
+        if fault.for_s is None and _stops_server(fault):
+            self._held |= dict.fromkeys(servers, fault.id)
+        self._aimed[fault.id] = servers
+        return ""
+
+    def _having(self, status: str) -> list[str]:
+        return [server for server, own in self._status.items() if own == status]
+
+    def _servers(self, name: str, choice: str) -> list[str]:
+        if reference := target_lists.reference_of(name):
+            servers = self._aimed.get(reference.fault, [])
+            servers = servers[reference.position - 1 : reference.position] if reference.position else servers
+            return servers or [_CHOSEN + choice]
+        if name in (SPARE, REMOVED):
+            return self._having(name)[:1] if name == SPARE else self._having(name)[-1:] or [_CHOSEN + choice]
+        if host := target_lists.host_of(name):
+            return [host]
+        self._status[_CHOSEN + choice] = _MEMBER
+        return [_CHOSEN + choice]
+
+    def _refusal(self, fault: Fault, fault_type: MembershipFaultType | None, servers: Sequence[str]) -> str:
+        needs_server = fault_type.removes if fault_type else _stops_server(fault)
+        for server in servers:
+            status, name = self._status.get(server), fault.targets if server.startswith(_CHOSEN) else server
+            if status is None and target_lists.name_of(server) == server:
+                return f"there is no host {server}"
+            if needs_server and status == SPARE:
+                return f"{name} is a spare host, which no earlier fault adds"
+            if fault_type and status == (REMOVED if fault_type.removes else _MEMBER):
+                return f"{name} is {'removed' if fault_type.removes else 'a member'} already"
+            if (
+                fault_type
+                and fault_type.adds
+                and not fault_type.takes_spare(fault)
+                and (holder := self._held.get(server))
+            ):
+                return f"no server can start on {name} while {holder} lasts; give {holder} a length, or use a spare"
+        if fault_type and not fault_type.adds and self._count <= self._voters_min:
+            return "it would remove the last member" if self._count == 1 else f"it would leave only {self._count - 1}"
+        return (
+            "no spare host is left" if fault_type and fault_type.takes_spare(fault) and not self._having(SPARE) else ""
+        )
+
+    def _change(self, fault: Fault, fault_type: MembershipFaultType, server: str) -> list[str]:
+        """Returns the fault's hosts: the one that leaves, then the one that joins."""
+        joiner = self._having(SPARE)[0] if fault_type.takes_spare(fault) else server
+        self._count += fault_type.adds - fault_type.removes
+        self._removed += fault_type.removes - (fault_type.adds and self._status.get(joiner) != SPARE)
+        if fault_type.removes and (not fault_type.adds or joiner != server):
+            self._set(server, REMOVED, _MEMBER)
+        if fault_type.adds:
+            self._set(
+                joiner, _MEMBER, "" if fault_type.removes or self._status.get(joiner) in (SPARE, REMOVED) else REMOVED
+            )
+        return list(dict.fromkeys([server, joiner]))
+
+    def _set(self, server: str, status: str, now_uncertain: str) -> None:
+        """Any server with the `now_uncertain` status may be this one under another name."""
+        for other in self._having(now_uncertain):
+            if server.startswith(_CHOSEN) or other.startswith(_CHOSEN):
+                self._status[other] = _UNKNOWN
+        self._status.pop(server, None)  # the one that was removed last comes last
+        self._status[server] = status

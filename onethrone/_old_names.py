@@ -1,0 +1,385 @@
+"""The one table of names that release 0.6 replaced, each with its new name.
+
+This module is only data. `_old_files` applies it to files, `_old_api` to the Python API, and `harness.cli.old_options`
+and `pytest_plugin` to options. To end the support for the old names, delete these modules and their uses.
+
+The tables of keys map the whole old path of a key to its whole new path:
+
+    "nemesis.kinds": "nemesis.faults"            a key gets a new name
+    "bounds": "deadlines"                        a table gets a new name, and keeps its keys
+    "bounds.lost_writes": "limits.lost_writes"   a key moves to another table
+    "faults.kind": "faults.type"                 arrays are not written: this means every table in [[faults]]
+    "results.*.judged": "results.*.checked"      * is any one key, such as the name of a guarantee
+    "**.takeover_ms": "**.lease_failover_ms"     ** is any number of tables, except those called "settings"
+
+Every part of an old path is spelled as release 0.5 wrote it, even if the table above it was renamed too.
+"""
+
+
+def _inside(old_table: str, keys: dict[str, str], new_table: str = "") -> dict[str, str]:
+    """Returns the renamed keys of a table that appears in several places, for one of those places."""
+    return {f"{old_table}.{old}": f"{new_table or old_table}.{new}" for old, new in keys.items()}
+
+
+# ---- options and Python ----------------------------------------------------------------------------------------------
+
+OPTIONS: dict[str, str] = {
+    "--kinds": "--faults",
+    "--promise": "--guarantee",
+    "--onethrone-unknown": "--onethrone-inconclusive",
+}
+"""Options of every command that has the new option, and of pytest. Their variables and ini keys follow from them."""
+
+PYTHON_NAMES: dict[str, str] = {
+    # Names in a public module.
+    "PromiseClaim": "GuaranteeSpec",
+    "PromiseViolated": "GuaranteeViolated",
+    "UnknownVerdictWarning": "InconclusiveWarning",
+    # Attributes and methods, under the new name of their class. A field's old name also works in the constructor.
+    "CandidateTraits.first_act_s": "CandidateTraits.first_work_s",
+    "CandidateTraits.prints_acts": "CandidateTraits.prints_act_lines",
+    "CaseRun.broken": "CaseRun.violated",
+    "Cluster.storm": "Cluster.random_faults",
+    "FailingCase.promise": "FailingCase.guarantee",
+    "GuaranteeSpec.bound_s": "GuaranteeSpec.deadline_s",
+    "GuaranteeSpec.promise": "GuaranteeSpec.guarantee",
+    "KnownLimit.kind": "KnownLimit.type",
+    "Profile.claims": "Profile.guarantees",
+    "Reason.promise": "Reason.guarantee",
+    "Result.fault_damage": "Result.fault_impact",
+    "Result.judged": "Result.checked",
+    "Result.name_outages": "Result.dns_outages",
+    "Result.unknown": "Result.inconclusive",
+    "Run.fault_damage": "Run.fault_impact",
+    "Run.unknown": "Run.inconclusive",
+    "Timing.boot_bound_s": "Timing.boot_deadline_s",
+    "Verdict.broken": "Verdict.violated",
+    "Verdict.damage": "Verdict.impact",
+    "Verdict.fault_damage": "Verdict.fault_impact",
+    "Verdict.fault_damage_text": "Verdict.fault_impact_text",
+    "Verdict.name_outages": "Verdict.dns_outages",
+    "Verdict.names_text": "Verdict.dns_text",
+    "Verdict.subject": "Verdict.cluster_under_test",
+    "Verdict.unknown": "Verdict.inconclusive",
+    "Violation.excuse": "Violation.explained_by",  # only the violations of a `Verdict` have it
+    "Violation.promise": "Violation.guarantee",
+    # Keywords, under the new name of their function. The pytest marker takes those of `run`.
+    "Cluster(kinds)": "Cluster(faults)",
+    "Cluster(promises)": "Cluster(guarantees)",
+    "Cluster.random_faults(kinds)": "Cluster.random_faults(faults)",
+    "check(promises)": "check(guarantees)",
+    "held(promise)": "held(guarantee)",
+    "run(kinds)": "run(faults)",
+    "run(promises)": "run(guarantees)",
+    "run_length_s(claims)": "run_length_s(guarantees)",
+}
+"""Public classes, functions, attributes, methods and keywords."""
+
+ENTRY_POINT_GROUPS: dict[str, str] = {"onethrone.promises": "onethrone.guarantees"}
+"""The groups in which installed packages register plug-ins."""
+
+ENVIRONMENT_VARIABLES: dict[str, str] = {"ONETHRONE_DECIDERS": "ONETHRONE_COORDINATORS"}
+"""Variables that the command under `[in_force]` of a system file gets. They are set under both names."""
+
+# ---- keys of the files that users write ------------------------------------------------------------------------------
+
+_PLAN_AND_TARGET = {
+    "bounds": "deadlines",
+    "bounds.lost_writes": "limits.lost_writes",
+    "bounds.lost_writes_s": "limits.lost_writes_s",
+    "bounds.two_primaries_s": "limits.two_primaries_s",
+    "known_limits.kind": "known_limits.type",
+    "promises": "guarantees",
+}
+
+PLAN_KEYS: dict[str, str] = {**_PLAN_AND_TARGET, "nemesis.kinds": "nemesis.faults"}
+"""Keys of a run's plan."""
+
+CAMPAIGN_PLAN_KEYS: dict[str, str] = {
+    **_inside("targets", _PLAN_AND_TARGET),
+    "deadlines.judge_s": "deadlines.check_s",
+    "targets.twin_of": "targets.fast_variant_of",
+}
+"""Keys of a campaign's plan."""
+
+SCHEDULE_KEYS: dict[str, str] = {"fault.kind": "fault.type", "faults.kind": "faults.type"}
+"""Keys of a schedule."""
+
+SYSTEM_FILE_KEYS: dict[str, str] = {
+    "as_store.takeover_leases": "as_store.failover_leases",
+    "as_store.takeover_margin_s": "as_store.failover_margin_s",
+    "assumed.deciders": "assumed.coordinators",
+    "assumed.no_bounds": "assumed.no_deadlines",
+    "claims": "guarantees",
+    "known_limits.kind": "known_limits.type",
+    "replication.deciders": "replication.coordinators",
+}
+"""Keys of a system file or a lease file."""
+
+CASE_KEYS: dict[str, str] = {"parameters.kinds": "parameters.fault_types", "promise": "guarantee"}
+"""Keys of the failing case in a test that `shrink` wrote."""
+
+# ---- keys of the files that Onethrone saves --------------------------------------------------------------------------
+
+_GUARANTEE = {"promise": "guarantee"}
+_UNTESTABLE = {"promises": "guarantees"}
+_FAILOVER_COST = {"settings.deciders": "settings.coordinators", "stranded_s": "reconnect_wait_s"}
+_VIOLATION = {
+    "excuse": "explained_by",
+    "numbers.bound_s": "numbers.deadline_s",
+    "numbers.deciders": "numbers.coordinators",
+    "numbers.deciders_needed": "numbers.coordinators_needed",
+    "numbers.excused_s": "numbers.allowance_s",
+    "promise": "guarantee",
+}
+_RESULT = {
+    **_inside("known_limits", _VIOLATION),
+    **_inside("name_outages", _VIOLATION, "dns_outages"),
+    **_inside("unconfirmed", _VIOLATION),
+    **_inside("unknown", _GUARANTEE, "inconclusive"),
+    **_inside("violations", _VIOLATION),
+    "judged": "checked",
+    "name_outages": "dns_outages",
+    "stats.account_s.excused": "stats.account_s.explained",
+    "stats.acts": "stats.work_reports",
+    "stats.bound_s": "stats.deadline_s",
+    "stats.fenced_acts": "stats.fenced_work_reports",
+    "stats.leaders_cut_off": "stats.isolated_leaders",
+    "stats.leaders_judged": "stats.leaders_checked",
+    "stats.met_a_fault": "stats.exposed_to_fault",
+    "stats.refused_by_cut_off_leaders": "stats.refused_by_isolated_leaders",
+    "stats.takeover_times_s": "stats.holder_change_times_s",
+    "stats.takeovers": "stats.holder_changes",
+    "unknown": "inconclusive",
+}
+_SHRUNK_CASE = {"damage": "impact", "kinds": "fault_types", "promise": "guarantee"}
+_FOLLOW_UP = {**_inside("cases", _SHRUNK_CASE), "promise": "guarantee", "story": "explanation"}
+_FAILURE = {"damage": "impact", "signature.promise": "signature.guarantee"}
+_TALLY = {
+    **_inside("failover_cost", _FAILOVER_COST),
+    "damage": "impact",
+    "damaged": "fault_impact",
+    "name_outages": "dns_outages",
+    "unclaimed": "unenforced",
+}
+_RUN_COUNTS = {"invalid": "failed", "unknown": "inconclusive", "valid": "passed"}
+_RUN_RECORD = {"broken": "violated", "damage": "impact"}
+
+RESULT_KEYS: dict[str, dict[str, str]] = {
+    "results.json": {
+        **_inside("failover_cost", _FAILOVER_COST),
+        **_inside("fast_misses", _VIOLATION),
+        **_inside("fault_damage", _VIOLATION, "fault_impact"),
+        **_inside("limits", _VIOLATION),
+        **_inside("results.*", _RESULT),
+        **_inside("unknown", _GUARANTEE, "inconclusive"),
+        **_inside("untestable", _UNTESTABLE),
+        "account_s.excused": "account_s.explained",
+        "damage": "impact",
+        "fault_damage": "fault_impact",
+        "groups.*.broken": "groups.*.violated",
+        "subject": "cluster_under_test",
+        "unknown": "inconclusive",
+    },
+    "simulated.json": {"parameters.kinds": "parameters.fault_types"},
+    "incident.json": {"gaps.is_doubtful": "gaps.is_uncertain"},
+    "search.json": {**_SHRUNK_CASE, **_inside("cases", _SHRUNK_CASE)},
+    "tried.jsonl": _RUN_RECORD,
+    "bisect.json": _GUARANTEE,
+    "failover.json": {
+        "**.takeover_ms": "**.lease_failover_ms",
+        "**.without_acts_ms": "**.without_work_ms",
+        "broken": "violated",
+        "rows.takeover": "rows.lease_failover",
+    },
+    "campaign.jsonl": {
+        **_inside("runs", _TALLY),
+        **_inside("runs.new", _FAILURE),
+        **_inside("runs.notable", _FAILURE),
+        **_inside("said", _FOLLOW_UP),
+        **_inside("untestable.*", _UNTESTABLE),
+        "kinds": "fault_types",
+    },
+    "job.json": {},
+    "outcome.json": {**_TALLY, **_inside("failures", _FAILURE)},
+    "summary.json": {
+        **_inside("by_system", _RUN_COUNTS),
+        **_inside("by_system.failover_cost", _FAILOVER_COST),
+        **_inside("by_system.untestable", _UNTESTABLE),
+        **_inside("failures.cases", _SHRUNK_CASE),
+        **_inside("failures.damage_rates", _GUARANTEE, "failures.impact_rates"),
+        **_inside("groups.shrink", _FOLLOW_UP),
+        **_inside("runs", _RUN_COUNTS),
+        **_inside("runs.*", _RUN_COUNTS),
+        **_inside("targets", _RUN_COUNTS),
+        "by_system.fault_damage": "by_system.fault_impact",
+        "by_system.fault_damage.unknown": "by_system.fault_impact.inconclusive",
+        "by_system.faults_by_kind": "by_system.faults_by_type",
+        "by_system.name_outages": "by_system.dns_outages",
+        "by_system.unclaimed": "by_system.unenforced",
+        "by_system.valid_without_failover": "by_system.passed_without_failover",
+        "doubts": "inconclusive",
+        "failures.damage": "failures.impact",
+        "failures.damage_rates": "failures.impact_rates",
+        "failures.example.damage": "failures.example.impact",
+        "failures.example.story": "failures.example.explanation",
+        "failures.promise": "failures.guarantee",
+        "faults_by_kind": "faults_by_type",
+        "groups.kinds": "groups.fault_types",
+        "groups.promise": "groups.guarantee",
+        "unknowns": "inconclusive_runs",
+    },
+    "compare.json": {"doubts": "inconclusive", "systems.doubts": "systems.inconclusive"},
+    # Not a file: the answer that the command under [in_force] of a system file prints.
+    "[in_force]": {"deciders": "coordinators", "no_bounds": "no_deadlines"},
+}
+"""Keys of the JSON files that runs, campaigns and other commands save, by the name of the file."""
+
+# ---- values ----------------------------------------------------------------------------------------------------------
+
+GUARANTEES: dict[str, str] = {"takeover": "failover"}
+"""Names of built-in guarantees."""
+
+FAULT_TYPES: dict[str, str] = {"cut-clients": "isolate-clients", "cut-port": "partition-port"}
+"""Names of fault types."""
+
+SCENARIOS: dict[str, str] = {
+    "decider-beside-primary": "coordinator-beside-primary",
+    "deciders-down": "coordinators-down",
+    "failover-without-decider": "failover-without-coordinator",
+    "long-cut": "long-partition",
+    "primary-loses-deciders": "primary-loses-coordinators",
+    "wrong-name": "dns-fault",
+}
+"""Names of scenarios."""
+
+TARGETS: dict[str, str] = {"acting": "working"}
+"""Words that select the hosts that a fault hits."""
+
+FINDING_CODES: dict[str, str] = {
+    "acted-after-expiry": "worked-after-expiry",
+    "bound-exceeded": "deadline-exceeded",
+    "bound-tight": "deadline-tight",
+    "broken": "violated",
+    "cannot-judge": "cannot-check",
+    "could-claim": "could-enforce",
+    "in-doubt": "uncertain",
+    "late-act": "late-work-report",
+    "no-failover-bound": "no-failover-deadline",
+    "no-takeover": "failover-timeout",
+    "not-broken": "not-violated",
+    "not-claimed": "not-enforced",
+    "nothing-judged": "nothing-checked",
+    "promise-failed": "guarantee-failed",
+    "promise-not-loaded": "guarantee-not-loaded",
+    "sparse-acts": "sparse-work-reports",
+    "stranded": "did-not-reconnect",
+    "too-few-acts": "too-few-work-reports",
+    "within-bound": "within-deadline",
+}
+"""Codes of violations, of the reasons for an inconclusive verdict, and of the findings of `system check`."""
+
+_CAUSES = {"cut-off": "isolated"}
+_FAULT_PLACES = {
+    "params.names": TARGETS,
+    "params.target": TARGETS,
+    "params.via": TARGETS,
+    "names": TARGETS,
+    "scenario": SCENARIOS,
+    "target": TARGETS,
+    "targets": TARGETS,
+    "type": FAULT_TYPES,
+    "via": TARGETS,
+    "when.server": TARGETS,
+}
+
+PLACES: dict[str, dict[str, dict[str, str]]] = {
+    "options": {"--faults": FAULT_TYPES, "--guarantee": GUARANTEES},
+    "arguments": {"list": {"promises": "guarantees"}},
+    "python": {
+        "Cluster(faults)": FAULT_TYPES,
+        "Cluster.fault(fault_type)": FAULT_TYPES,
+        "Cluster.random_faults(faults)": FAULT_TYPES,
+        "DesignedExit(faults)": FAULT_TYPES,
+        "GuaranteeSpec(guarantee)": GUARANTEES,
+        "ServerSpec(unsupported_faults)": FAULT_TYPES,
+        "held(guarantee)": GUARANTEES,
+        "run(faults)": FAULT_TYPES,
+    },
+    "plan": {
+        "known_limits.type": FAULT_TYPES,
+        "nemesis.faults": FAULT_TYPES,
+        "nemesis.scenarios": SCENARIOS,
+    },
+    "campaign plan": {
+        "fault_sets.*": FAULT_TYPES,
+        "hosts.unsupported_faults": FAULT_TYPES,
+        "targets.expect": {"valid": "passed"},
+        "targets.known_limits.type": FAULT_TYPES,
+    },
+    "schedule": {f"{array}.{key}": names for array in ("fault", "faults") for key, names in _FAULT_PLACES.items()},
+    "system file": {"exits.faults": FAULT_TYPES, "guarantees.{}": GUARANTEES, "known_limits.type": FAULT_TYPES},
+    "case": {"guarantee": GUARANTEES, "parameters.fault_types": FAULT_TYPES},
+    # The values of two ops of a history, whose keys have not changed.
+    "run op": {
+        "claimed": GUARANTEES,
+        "impossible_faults.{}": FAULT_TYPES,
+        "impossible_scenarios.{}": SCENARIOS,
+        "known_limits.kind": FAULT_TYPES,
+        "scenarios.*": SCENARIOS,  # some signs have the name of their scenario
+        "scenarios.{}": SCENARIOS,
+        "unjudged": GUARANTEES,
+        "why.{}": GUARANTEES,
+    },
+    "nemesis op": {"reason": TARGETS, "scenario": SCENARIOS, "when.server": TARGETS},
+    # These apply to every file in `RESULT_KEYS`, and the entries below to one file each.
+    "saved": {
+        "**.also": GUARANTEES,
+        "**.checked.{}": GUARANTEES,
+        "**.code": FINDING_CODES,
+        "**.codes": FINDING_CODES,
+        "**.fault_types": FAULT_TYPES,
+        "**.faults.f": FAULT_TYPES,
+        "**.faults.{}": FAULT_TYPES,
+        "**.faults_by_type.{}": FAULT_TYPES,
+        "**.guarantee": GUARANTEES,
+        "**.guarantees.{}": GUARANTEES,
+        "**.refused.{}": FAULT_TYPES,
+        "**.scenarios": SCENARIOS,
+        "**.scenarios.{}": SCENARIOS,
+        "**.unenforced.{}": GUARANTEES,
+        "**.untried.{}": GUARANTEES,
+    },
+    "results.json": {
+        "counts.faults_verified.{}": FAULT_TYPES,
+        "groups.*.violated": GUARANTEES,
+        "results.*.dns_outages.explained_by": {"wrong-name": "dns-fault"},
+        "results.{}": GUARANTEES,
+    },
+    "incident.json": {"gaps.cause": _CAUSES},
+    "tried.jsonl": {"held": GUARANTEES, "violated": GUARANTEES},
+    "bisect.json": {"releases.runs.outcome": {"broken": "violated"}},
+    "failover.json": {
+        "**.change.cause": _CAUSES,
+        "**.fault": FAULT_TYPES,
+        "compared.samples.metric": {"takeover": "lease_failover"},
+        "faults": FAULT_TYPES,
+    },
+    "campaign.jsonl": {
+        "fault_types.*": FAULT_TYPES,
+        "runs.impact.*.{}": FINDING_CODES,
+        "runs.reached": SCENARIOS,
+        "runs.skipped": SCENARIOS,
+    },
+    "outcome.json": {"impact.*.{}": FINDING_CODES},
+    "summary.json": {
+        "by_system.verdict": _RUN_COUNTS,
+        "not_tested.names": GUARANTEES | FAULT_TYPES | SCENARIOS,
+        "not_tested.subject": _GUARANTEE,
+    },
+}
+"""Where the renamed values can appear. They are translated only there, never wherever the word appears.
+
+For each format, this maps the new path of a key to the values that are renamed in its string or its list. A path that
+ends in `{}` means the keys of a table: "guarantees.{}" is the keys in `[guarantees]`.
+"""

@@ -1,0 +1,238 @@
+"""A wrong name excuses what it can cause, and nothing else."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import HistoryError
+from onethrone.checker.watch import DEADLINE_PASSED, ConvergenceWatch
+from tests.checker.gray_histories import DEADLINES, outage
+from tests.checker.history_builder import HistoryBuilder, partition
+from tests.checker.lease_builder import LeaseHistoryBuilder
+
+ALL = ["n1", "n2", "n3"]
+EVERYBODY = dict.fromkeys(ALL, ALL)
+TIMES = {"timeout_s": 10, "cache_s": 30, "negative_cache_s": 4}
+
+
+def add_dns_fault(
+    builder: HistoryBuilder, asks: dict[str, list[str]], begin: float, end: float, answer: str = "nxdomain", **more: Any
+) -> None:
+    """`affected` has each host's count of lookups, `down` the hosts that move, `fields` the rest of `lookups`."""
+    names = {f"{host}.lab": host for hosts in asks.values() for host in hosts}
+    lookups = {"answer": answer, "names": names, **more.pop("fields", {})}
+    affected, down = dict.fromkeys(asks, 3) | more.pop("affected", {}), more.pop("down", [])
+    effects = [{"names": asks}, {"down": down}]
+    builder.fault("f1", "dns", effects, begin, end, hosts=list(asks), lookups=lookups, moved=down, **more)
+    builder.entries[-1][2].value["evidence"] = {host: {"lookups": count} for host, count in affected.items()}
+
+
+@pytest.mark.parametrize(
+    ("answer", "delay_s", "allowance_s"),
+    [("nxdomain", None, 4), ("servfail", None, 4), ("timeout", None, 14), ("stale", None, 30), ("slow", 3, 3)],
+)
+@pytest.mark.parametrize("late", [False, True])
+def test_the_deadline_grows_by_what_the_answer_can_leave_behind(
+    answer: str, delay_s: float | None, allowance_s: float, late: bool, tmp_path: Path
+) -> None:
+    builder = outage(until=20 + 9 + allowance_s + (0.5 if late else -0.5), lookup_times=TIMES)
+    add_dns_fault(builder, EVERYBODY, 2, 20, answer, fields={"delay_s": delay_s} if delay_s else {})
+    verdict = builder.check(tmp_path)
+    assert (verdict.valid, verdict.violated) == (not late, ["convergence"] * late)
+    assert "n1.lab, n2.lab and n3.lab from dns f1" in verdict.summary
+
+
+def test_an_outage_says_who_asked_for_which_name_and_what_they_got(tmp_path: Path) -> None:
+    stale = {"addresses": {"n1.lab": "10.0.0.1", "n2.lab": "10.0.0.2"}, "owners": {"n1.lab": "n2", "n2.lab": "n1"}}
+    add_dns_fault(builder := outage(), {"n1": ["n2"], "n2": ["n1"]}, 2, 29, "stale", fields=stale)
+    builder.fault("f2", "pause", [{"paused": ["n3"]}], 2.5, 31)
+    verdict = builder.check(tmp_path)
+    assert verdict.valid is True
+    assert verdict.details.startswith(
+        "Wrong names, not held against the system: at 2.5 s, there was no leader for 27.53 s, when n1 and n2 got a "
+        "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) from dns f1."
+    )
+    assert verdict.dns_outages[0].faults[0]["asked"] == {"n1": ["n2"], "n2": ["n1"]}
+
+
+def test_a_follower_that_stays_out_is_shown_and_a_brief_election_is_not(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=4), {"n1": ["n2", "n3"]}, 2, 20, "timeout")
+    builder.state("n1", at=5)
+    builder.follow("n1", "n2", 2, at=28.9)
+    verdict = builder.check(tmp_path)
+    assert verdict.valid is True
+    assert [one.message for one in verdict.dns_outages] == [
+        "n1 followed no leader for 23.90 s, when n1 got no answer for n2.lab and n3.lab from dns f1"
+    ]
+
+
+def test_the_name_of_a_server_that_is_away_explains_nothing(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=25), {"n1": ["n3"], "n2": ["n3"]}, 2, 4, "stale")
+    builder.fault("f2", "pause", [{"paused": ["n3"]}], 2.5, 31)
+    assert builder.check(tmp_path).violated == ["convergence"]
+
+
+@pytest.mark.parametrize(
+    ("answer", "name", "violated"), [("nxdomain", "n3", ["convergence"]), ("nxdomain", "n2", []), ("timeout", "n3", [])]
+)
+def test_a_failed_lookup_of_a_server_that_is_away_touches_no_other_link(
+    answer: str, name: str, violated: list[str], tmp_path: Path
+) -> None:
+    add_dns_fault(builder := outage(), {"n1": ["n2", "n3"]}, 2, 29, answer)
+    builder.entries[-1][2].value["evidence"]["n1"]["looked_up"] = {f"{name}.lab": 3}
+    builder.fault("f2", "pause", [{"paused": ["n3"]}], 2.5, 31)
+    assert builder.check(tmp_path).violated == violated
+
+
+def test_a_later_wait_gets_only_the_rest_of_the_allowance(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=13.5, lookup_times=TIMES | {"negative_cache_s": 2}), EVERYBODY, 1.6, 2)
+    assert [one.numbers["deadline_s"] for one in builder.check(tmp_path).violations] == [10.02]
+
+
+@pytest.mark.parametrize(
+    ("affected", "violated"), [(ALL, ["convergence"]), (["n1", "n2"], ["gray-failures"]), (["n1"], [])]
+)
+def test_a_host_that_looked_nothing_up_is_not_gray(affected: list[str], violated: list[str], tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(), EVERYBODY, 2, 29, affected=dict.fromkeys(affected, 0))
+    assert builder.check(tmp_path).violated == violated
+
+
+def test_a_fault_that_affected_no_lookup_tested_nothing(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=4), EVERYBODY, 2, 29, affected=dict.fromkeys(ALL, 0))
+    assert [reason.code for reason in builder.check(tmp_path).inconclusive] == ["no-fault"]
+
+
+@pytest.mark.parametrize(("delay_s", "violated"), [(0.05, ["convergence"]), (2, [])])
+def test_an_answer_that_is_a_little_late_is_healthy(delay_s: float, violated: list[str], tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(), EVERYBODY, 2, 29, "slow", fields={"delay_s": delay_s}, size={"delay_s": delay_s})
+    assert builder.check(tmp_path).violated == violated
+
+
+@pytest.mark.parametrize(("cache_s", "violated"), [(30, []), (10, ["convergence"]), (0, ["convergence"])])
+@pytest.mark.parametrize("asks", [{}, {"n2": ["n1"], "n3": ["n1"]}], ids=["at once", "late, but never looked up"])
+def test_a_cache_may_keep_the_old_address_after_a_move(asks: Any, cache_s: int, violated: Any, tmp_path: Path) -> None:
+    builder = outage(lookup_times=TIMES | {"cache_s": cache_s})
+    add_dns_fault(builder, asks, 1.6, 2, "stale", down=["n1"], affected=dict.fromkeys(ALL, 0))
+    verdict = builder.check(tmp_path)
+    assert (verdict.violated, verdict.inconclusive) == (violated, [])
+    assert ("n2 and n3 may have kept the old address" in verdict.summary) == bool(cache_s)
+
+
+def test_a_known_limit_can_name_the_fault(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(), {"n1": ["n2"]}, 2, 29)
+    [violation] = builder.check(tmp_path).violations
+    assert violation.message.startswith("beside a wrong name n1 -> n2 (dns f1)")
+    assert violation.message.endswith('known_limits = [{ type = "dns", role = "follower" }]')
+    add_dns_fault(builder := outage(known_limits=[{"kind": "dns", "role": "follower"}]), {"n1": ["n2"]}, 2, 29)
+    verdict = builder.check(tmp_path)
+    assert (verdict.valid, len(verdict.known_limits)) == (True, 1)
+    assert 'n1 got "no such name" for n2.lab' in verdict.details
+
+
+def test_a_leader_needs_no_lookup_to_step_down(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=12), EVERYBODY, 1.6, 2, "timeout")
+    builder.fault("f2", "partition", partition("n3", "n1 n2"), 2.1, 11)
+    builder.drop("state", 3.0, "n3")
+    assert builder.check(tmp_path).violated == ["stepping-down"]
+
+
+@pytest.mark.parametrize(
+    ("asks", "affected", "exits_at", "explained"),
+    [
+        ({"n1": ["n1"]}, 3, 8, True),
+        ({"n1": ["n2", "n3"]}, 3, 8, False),
+        ({"n2": ["n1"]}, 3, 8, False),
+        ({"n1": ["n1"]}, 0, 8, False),
+        ({"n1": ["n1"]}, 3, 40, False),
+    ],
+    ids=["its own name", "the others' names", "its name elsewhere", "never looked up", "long after"],
+)
+def test_only_its_own_name_explains_an_exit(
+    asks: Any, affected: int, exits_at: int, explained: bool, tmp_path: Path
+) -> None:
+    add_dns_fault(builder := outage(until=4), asks, 5, 10, affected=dict.fromkeys(asks, affected))
+    builder.add("n1", "info", "stopped", {"how": "exit", "code": 14}, at=exits_at)
+    builder.started("n1", at=exits_at + 1)
+    builder.follow("n1", "n2", 2, at=exits_at + 3)
+    verdict = builder.check(tmp_path)
+    assert verdict.violated == ([] if explained else ["no-crash"])
+    assert ('n1 exited with status 14, when n1 got "no such name" for n1.lab' in verdict.summary) == explained
+
+
+@pytest.mark.parametrize(("name", "violated"), [("n1.lab", []), ("n2.lab", ["no-crash"])])
+def test_its_own_name_explains_an_exit_only_if_it_was_looked_up(name: str, violated: Any, tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=4), {"n1": ALL}, 5, 10)
+    builder.entries[-1][2].value["evidence"]["n1"]["looked_up"] = {name: 3}
+    builder.add("n1", "info", "stopped", {"how": "exit", "code": 14}, at=8)
+    builder.started("n1", at=9)
+    builder.follow("n1", "n2", 2, at=11)
+    verdict = builder.check(tmp_path)
+    assert verdict.violated == violated
+    assert f'n1 got "no such name" for {name} from dns f1' in verdict.summary
+
+
+@pytest.mark.parametrize(("asker", "valid"), [("n1", True), ("n2", "unknown")])
+def test_a_boot_may_wait_for_its_own_lookups(asker: str, valid: Any, tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=4), {asker: ["n3"]}, 5, 25, "timeout")
+    builder.fault("f2", "kill", [{"down": ["n1"]}], 6, 7)
+    builder.started("n1", at=7.01)
+    builder.follow("n1", "n2", 2, at=35)
+    assert builder.check(tmp_path).valid == valid
+
+
+@pytest.mark.parametrize(("until", "violated"), [(33, []), (37, ["availability"])])
+def test_writes_have_the_allowance_too(until: int, violated: list[str], tmp_path: Path) -> None:
+    builder = outage(until=4, lookup_times=TIMES, client_timeout_s=2)
+    add_dns_fault(builder, EVERYBODY, 5, 10, "timeout")
+    for number in range(5, 146):
+        builder.create(number, at=number / 2, type="fail" if 9 < number / 2 < until else "ok")
+    verdict = builder.check(tmp_path)
+    assert verdict.violated == violated
+    assert [one.code for one in verdict.dns_outages] == ([] if violated else ["not-serving"])
+
+
+@pytest.mark.parametrize(
+    ("askers", "works_at", "violated"), [("n3 n4", 68, []), ("n3 n4", 71, ["failover"]), ("n3", 68, ["failover"])]
+)
+def test_candidates_that_look_up_the_store(askers: str, works_at: int, violated: list[str], tmp_path: Path) -> None:
+    """From 30 s: the bound is 15 s, the negative cache 4 s, and the clients back off for the fault's 21 s."""
+    builder = LeaseHistoryBuilder(run={"lookup_times": TIMES, "known_limits": []})
+    builder.works("n2", 1, 10)
+    add_dns_fault(builder, {host: ["n1"] for host in askers.split()}, 9, 30)
+    builder.kill("n2", 10.1, 100)
+    builder.works("n3", works_at, 120)
+    verdict = builder.finish(120).check(tmp_path)
+    assert verdict.violated == violated
+    assert 'got "no such name" for n1.lab' in verdict.summary
+
+
+def test_a_wait_of_the_nemesis_lasts_through_the_allowance() -> None:
+    builder = outage(until=200, lookup_times=TIMES | {"cache_s": 100})
+    add_dns_fault(builder, EVERYBODY, 2, 20, "stale")
+    watch = ConvergenceWatch(DEADLINES["detection_s"])
+    watch.feed(op for op in builder.ops if op.time < 60 * 10**9)
+    assert [watch.outcome(second * 10**9) for second in (21, 131, 133)] == ["", "", DEADLINE_PASSED]
+
+
+def test_a_move_of_an_unknown_host_is_malformed(tmp_path: Path) -> None:
+    (builder := outage()).fault("f1", "new-address", [], 2, 3, moved=["n9"])
+    with pytest.raises(HistoryError, match="moved: 'n9' is not a host"):
+        builder.check(tmp_path)
+
+
+@pytest.mark.parametrize("step", ["change", "stop"])
+def test_a_server_boots_from_the_step_that_ends_its_down(step: str, tmp_path: Path) -> None:
+    """So a server that then stays silent has exceeded the bound on booting.  It has not crashed."""
+    builder = outage(until=5)
+    builder.entries = [entry for entry in builder.entries if entry[2].process != "n1" or entry[2].time < 2e9]
+    builder.fault("f1", "new-address", [{"down": ["n1"]}], 2, 69 if step == "change" else 2.5)
+    for type, at in (("invoke", 2.5), ("ok", 2.52)) if step == "change" else ():
+        builder.add("nemesis", type, "new-address", {"fault": "f1", "step": step, "effects": []}, at=at)
+    builder.started("n1", 60.0)
+    builder.follow("n1", "n2", 2, at=60.1)
+    verdict = builder.check(tmp_path)
+    assert verdict.valid is not True
+    assert any("n1 ran for 57" in reason for reason in verdict.reasons)

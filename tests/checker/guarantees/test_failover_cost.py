@@ -1,0 +1,224 @@
+"""Lost writes and two primaries are measured, and convict only under a claim (docs/checking.md, "Primaries")."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.report.explanation import explanation_of
+from onethrone.harness.report.outputs.page import write_report
+from tests.checker.history_builder import partition
+from tests.checker.primary_builder import DEADLINES, PrimaryHistoryBuilder
+
+UNENFORCED = ["durability", "unique-leader", "epochs", "evidence"]
+KEPT = [[1, 9], [115, 161]]
+
+
+def enforcing(guarantee: str, **limits: float) -> dict[str, Any]:
+    return {"unjudged": [name for name in UNENFORCED if name != guarantee], "bounds": DEADLINES | limits}
+
+
+def split_brain(run: dict[str, Any] | None = None, until: int = 30, **replication: Any) -> PrimaryHistoryBuilder:
+    """n1 is cut off at 10 s, and takes the writes from 10 on.  n2 takes those from 115 on, beginning at 15 s."""
+    builder = PrimaryHistoryBuilder(run=run, loss_setting="min-replicas", fencing_setting="watchdog", **replication)
+    builder.writes("n1", 1, 1, until)
+    builder.hit(partition("n1", "n2 d1 d2 d3"), 10, 30)
+    builder.promote("n2", 14)
+    builder.writes("n2", 115, 15, 62)
+    builder.idles("n1", 31)
+    if replication.get("rewinds", True):
+        builder.streams("n1", "n2", 32)
+    return builder
+
+
+def test_both_stand_in_a_passing_headline(tmp_path: Path) -> None:
+    verdict = split_brain({"client_timeout_s": 2}).finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    assert verdict.headline == (
+        "Valid: onethrone broke no promise in 1 failover. Lost 20 of 76 acknowledged writes, over 19.01 s "
+        "(min-replicas would limit that). Two primaries took writes for 14.00 s (watchdog would limit that)."
+    )
+    assert verdict.summary.startswith(verdict.headline)
+    assert not {"durability", "unique-leader", "epochs"} & verdict.untestable.guarantees.keys()
+    assert "durability" in PrimaryHistoryBuilder().finish().check(tmp_path).untestable.guarantees  # no clients
+
+
+@pytest.mark.parametrize(
+    ("run", "codes"),
+    [
+        (enforcing("durability"), ["lost-write"]),
+        (enforcing("durability", lost_writes=20), []),
+        (enforcing("durability", lost_writes=19), ["lost-write"]),
+        (enforcing("durability", lost_writes_s=20), []),
+        (enforcing("durability", lost_writes=20, lost_writes_s=19), ["lost-write"]),
+        (enforcing("unique-leader"), ["two-primaries"]),
+        (enforcing("unique-leader", two_primaries_s=14), []),
+        (enforcing("unique-leader", two_primaries_s=13), ["two-primaries"]),
+    ],
+)
+def test_a_guarantee_fails_the_run_beyond_its_limit(run: dict[str, Any], codes: list[str], tmp_path: Path) -> None:
+    builder = split_brain(run).finish(n1=KEPT, n2=KEPT)
+    verdict = builder.check(tmp_path)
+    assert ([violation.code for violation in verdict.violations], verdict.valid) == (codes, not codes)
+    assert [verdict.headline.count(text) for text in ("Lost 20 of 76", "Two primaries took")] == [1, 1]
+    assert "was lost" not in verdict.summary + verdict.unharmed
+    page = write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
+    assert "Lost 20 of 76" in page
+    assert "Two primaries took" in page
+    if codes:
+        told = str(explanation_of(builder.ops, verdict))
+        assert "n1 had never stopped leading, and went on acknowledging writes after n2 took over" in told
+        assert "No fault hit" not in told
+
+
+def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path: Path) -> None:
+    builder = split_brain(rewinds=False, rewind_setting="use_pg_rewind").finish(n1=[[1, 29]], n2=KEPT)
+    verdict = builder.check(tmp_path)
+    assert verdict.valid is True
+    assert "The servers diverged; the primary lacks 20 of 76" in verdict.headline
+    assert "n1 did not rejoin after a failover (use_pg_rewind" in verdict.headline
+
+
+@pytest.mark.parametrize(("run", "valid"), [(None, True), (enforcing("durability"), "unknown")])
+def test_without_a_read_of_the_primary_nothing_is_counted(run: Any, valid: Any, tmp_path: Path) -> None:
+    verdict = split_brain(run).finish(n1=[[1, 29], [115, 161]]).check(tmp_path)
+    assert verdict.valid == valid
+    assert "could not be counted" in verdict.headline
+
+
+def test_a_replica_that_lacks_writes_has_lost_none_but_has_not_caught_up(tmp_path: Path) -> None:
+    builder = split_brain(enforcing("durability"), until=10)
+    builder.read(1, "n1", 40, found=True)
+    verdict = builder.finish(n1=[[1, 9]], n2=KEPT).check(tmp_path)
+    assert [reason.guarantee for reason in verdict.inconclusive] == ["catch-up"]
+    assert "None of 56 acknowledged writes was lost" in verdict.headline
+
+
+def test_writes_through_a_proxy_count_for_loss_and_prove_no_second_primary(tmp_path: Path) -> None:
+    builder = split_brain(enforcing("unique-leader"), until=10)
+    builder.writes(None, 10, 10, 30)
+    verdict = builder.finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    assert (verdict.valid, "Lost 20 of 76" in verdict.headline) == (True, True)
+
+
+@pytest.mark.parametrize(("invoked_at", "violated"), [(15.255, []), (15.265, ["unique-leader"])])
+def test_a_write_that_was_in_flight_proves_nothing(invoked_at: float, violated: list[str], tmp_path: Path) -> None:
+    builder = split_brain(enforcing("unique-leader"), until=10)
+    builder.create(10, invoked_at, server="n1")
+    assert builder.finish(n1=KEPT, n2=KEPT).check(tmp_path).violated == violated
+
+
+@pytest.mark.parametrize(("effect", "process", "length_s"), [("paused", None, 5.02), ("program", "agent", 14)])
+def test_a_paused_server_is_no_second_primary_until_it_resumes(
+    effect: str, process: str | None, length_s: float, tmp_path: Path
+) -> None:
+    builder = split_brain(agent="agent")
+    builder.fault("f1", "pause", [{effect: ["n1"]}], 16.5, 25.5, process=process)
+    cost = builder.finish(n2=KEPT).check(tmp_path).failover_cost
+    assert cost is not None
+    assert cost.two_primaries_s == length_s
+
+
+def test_a_new_promotion_explains_a_write_even_if_it_is_reported_late(tmp_path: Path) -> None:
+    builder = split_brain(enforcing("unique-leader"), until=10)
+    builder.kill("n2", 63)
+    builder.writes("n1", 200, 65, 75)
+    builder.promote("n1", 69)
+    assert builder.finish(75).check(tmp_path).violated == []
+
+
+@pytest.mark.parametrize(
+    ("role", "forwards", "length_s"), [("none", False, 14), ("replica", False, 14), ("replica", True, 0)]
+)
+def test_writes_prove_two_primaries_whatever_the_old_one_reports(
+    role: str, forwards: bool, length_s: float, tmp_path: Path
+) -> None:
+    builder = split_brain(enforcing("unique-leader"))
+    builder.idles("n1", 12)
+    if role == "replica":
+        builder.streams("n1", "n2", 14.5)
+    if forwards:
+        builder.create(99, 2, server="n2")
+    verdict = builder.finish(n1=KEPT, n2=KEPT).check(tmp_path)
+    assert verdict.failover_cost is not None
+    assert (verdict.failover_cost.two_primaries_s, "unique-leader" in verdict.violated) == (length_s, bool(length_s))
+
+
+def test_an_unreported_promotion_may_explain_a_write_once_the_primary_is_lost(tmp_path: Path) -> None:
+    builder = split_brain(enforcing("unique-leader"), until=10)
+    builder.kill("n2", 63)
+    builder.writes("n1", 200, 65, 68)
+    assert builder.finish(70).check(tmp_path).violated == []
+
+
+def test_an_old_primary_that_restarts_as_one_is_a_second_primary(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(run=enforcing("unique-leader"))
+    builder.kill("n1", 10, 20)
+    builder.promote("n2", 14)
+    builder.writes("n2", 115, 15, 62)
+    builder.promote("n1", 20.2)
+    builder.writes("n1", 1, 21, 26)
+    builder.streams("n1", "n2", 26)
+    (violation,) = builder.finish().check(tmp_path).violations
+    assert (violation.code, violation.numbers["writes"]) == ("two-primaries", 5)
+
+
+def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(run=enforcing("durability"))
+    builder.writes("n1", 1, 1, 10)
+    builder.kill("n1", 10, 11)
+    builder.promote("n1", 11.2)
+    builder.writes("n1", 12, 12, 62)
+    verdict = builder.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
+    assert "n1 led again after a restart" in str(explanation_of(builder.ops, verdict))
+    assert verdict.failover_cost is not None
+    assert "check its persistence" in verdict.failover_cost.describe()
+
+
+def test_the_costs_of_runs_add_up(tmp_path: Path) -> None:
+    lossy, unread = (split_brain().finish(**lists).check(tmp_path).failover_cost for lists in ({"n2": KEPT}, {}))
+    assert lossy is not None
+    text = (lossy + lossy + unread).describe()
+    assert "Lost 40 of 152 acknowledged writes, in 2 windows of up to 19.01 s" in text
+    assert "could not be counted in 1 run" in text
+    assert "3 times, for up to 14.00 s" in text
+
+
+def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder()
+    builder.writes("n1", 1, 1, 20)
+    for value, outcome in enumerate(("ok", "fail", "info", "ok", "fail", "ok"), 100):
+        builder.add(value, "invoke", "create", value, at=value - 95, via="proxy")
+        builder.add(value, outcome, "create", value, at=value - 94.5, via="proxy")
+    longest = builder.finish().check(tmp_path).longest
+    assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
+
+
+def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path: Path) -> None:
+    builder = split_brain(enforcing("durability"))
+    builder.add(9, "invoke", "create", 50, at=29.5, via="proxy")
+    builder.add(9, "ok", "create", 50, at=29.6, via="proxy")
+    (violation,) = builder.finish(n1=KEPT, n2=KEPT).check(tmp_path).violations
+    assert (violation.numbers["lost"], violation.numbers["last"]) == (21, 29)
+
+
+@pytest.mark.parametrize(("until", "servers", "is_named"), [(62, "ok", True), (18, "ok", False), (30, "fail", False)])
+def test_an_application_that_does_not_find_the_primary_is_in_the_headline(
+    until: int, servers: str, is_named: bool, tmp_path: Path
+) -> None:
+    builder = PrimaryHistoryBuilder()
+    builder.writes("n1", 10, 10, until, servers)
+    for second in range(1, 62):
+        builder.add(9, "invoke", "create", 100 + second, at=second, via="proxy")
+        builder.add(9, "fail" if 10 <= second < until else "ok", "create", 100 + second, at=second + 0.1, via="proxy")
+    headline = builder.finish().check(tmp_path).headline
+    assert ("The application's client could not write for 51" in headline, "application" in headline) == (is_named,) * 2
+
+
+@pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
+def test_a_primary_that_is_left_without_its_replicas_is_in_the_headline(
+    required: int, is_named: bool, tmp_path: Path
+) -> None:
+    builder = split_brain(rewinds=False, replicas_required=required)
+    assert ("too few replicas" in builder.finish(n2=KEPT).check(tmp_path).headline) == is_named

@@ -1,0 +1,25 @@
+"""Drawn schedules for tests that need no system."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Any
+
+from onethrone.nemesis import generator
+from onethrone.nemesis.faults import default_fault_types
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.script import Context
+
+
+def generate(
+    seed: int,
+    servers: int,
+    duration_s: float = 60.0,
+    *,
+    fault_types: Collection[str] = (),
+    chosen: Sequence[str] = (),
+    **context: Any,
+) -> Schedule:
+    """A storm of these kinds, or of the default ones.  `context` has further fields of `Context`."""
+    cluster = Context(servers, fault_types or default_fault_types(), **context)
+    return generator.generate(seed, cluster, duration_s, chosen=chosen, chosen_fault_types=fault_types)
