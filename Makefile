@@ -21,24 +21,24 @@ SEED ?= 7
 
 .PHONY: $(shell sed -n 's/^\([a-z][a-z-]*\):.*/\1/p' Makefile)
 
-##@ Every day
+##@ Everyday tasks
 
-run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
+run: $(RUNTIME) host-packages ## Inject faults for one minute on five local test hosts
 	$(BIN)/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
 
 # A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
 ON_REQUEST := attach or benchmark or catalog or compose or faults or incidents or leases or long_journey or members or vms
 
-test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
+test: $(TOOLS) host-packages ## Run lint, type checks, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MYPY_ARGS='-p onethrone' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
-test-all: test ## That, and the slow tests, real systems, the browser, containers, the docs and the types of the tests
+test-all: test ## Run `make test`, then the slow, real-system, browser and container tests, the docs build, and mypy on the tests
 	@$(MAKE) test-packages
 	@$(MAKE) --jobs=3 --output-sync image docs check
 	@$(MAKE) pytest MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
-check: $(TOOLS) ## Style, types and the rules for imports
+check: $(TOOLS) ## Check style, types and import rules
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-logo
@@ -59,7 +59,7 @@ COVERAGE_FLOOR := 88
 PACKAGES = checker nemesis node $(patsubst %/__init__.py,%,$(wildcard harness/*/__init__.py)) onethrone
 
 coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)
-coverage: $(TOOLS) host-packages test-packages image ## Line coverage of both tiers by package; use Python 3.14
+coverage: $(TOOLS) host-packages test-packages image ## Report line coverage by package for the tests in `make test-all`; use Python 3.14
 	rm -rf build/coverage
 	@status=0; \
 	$(MAKE) pytest PYTEST='$(PYTEST)' MARKERS='not ($(ON_REQUEST))' || status=1; \
@@ -76,7 +76,7 @@ MODULE ?= checker/quorums.py
 TESTS ?= tests/checker/test_quorums.py
 
 # mutmut derives module names from paths, so it gets a copy in which the links of onethrone/ are real folders.
-mutants: $(TOOLS) ## Mutation testing: the changes to MODULE that TESTS miss
+mutants: $(TOOLS) ## Run mutation testing: list the changes to MODULE that TESTS do not catch
 	$(PIP) -e '.[mutants]'
 	rm -rf build/mutants && mkdir -p build/mutants && cp -rL onethrone tests docs examples pyproject.toml build/mutants
 	printf '%s\n' '[mutmut]' 'source_paths = onethrone' 'only_mutate = onethrone/$(MODULE)' 'also_copy =' ' docs' ' examples' \
@@ -84,38 +84,38 @@ mutants: $(TOOLS) ## Mutation testing: the changes to MODULE that TESTS miss
 	cd build/mutants && ../../$(BIN)/mutmut run && ../../$(BIN)/mutmut results
 
 # Each loop ends with the shell that started it, however that ends.
-loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an hour with TESTERS=6)
+loaded: $(TOOLS) ## Run `make test-all` under CPU load, with four busy loops per core (about an hour with TESTERS=6)
 	@for _ in $$(seq $$((4 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & done; $(MAKE) test-all
 
-##@ On request
+##@ Long-running suites
 
 # Set here, so that only the command line counts: some systems have NAME in the environment.
 NAME :=
 BUG :=
 
-suite: $(if $(NAME),$(TOOLS) host-packages test-packages) ## A long suite: make suite NAME=vms [ARGS=...]; without NAME, list them
+suite: $(if $(NAME),$(TOOLS) host-packages test-packages) ## Run a long suite: make suite NAME=vms [ARGS=...]; omit NAME to list the suites
 	@PYTHON=$(PYTHON) tools/suite $(NAME) $(ARGS)
 
-recall: $(TOOLS) host-packages test-packages ## Which known bugs default campaigns find: make recall [BUG=name] [ARGS=...] (hours, resumable)
+recall: $(TOOLS) host-packages test-packages ## Measure which known bugs a default campaign finds: make recall [BUG=name] [ARGS=...] (hours, resumable)
 	$(BIN)/python -m tests.recall $(BUG) $(ARGS)
 
 ##@ Regenerate files
 
 LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header pyproject.toml
 
-lock: $(TOOLS) ## The two lock files, from pyproject.toml
+lock: $(TOOLS) ## Regenerate both lock files from pyproject.toml
 	$(LOCK) --extra dask --extra dev --extra docs -o requirements.lock
 	$(LOCK) --no-annotate --constraint requirements.lock -o requirements-runtime.lock
 
-reference: $(TOOLS) ## The tables of commands, plan keys, faults, scenarios and promises in docs/
+reference: $(TOOLS) ## Regenerate the tables of commands, plan keys, faults, scenarios and guarantees in docs/
 	$(BIN)/python -m tests.support.reference
 
 SNAPSHOTS ?= tests/snapshots
 
-snapshots: $(TOOLS) ## The snapshots of what users read: make snapshots [SNAPSHOTS=tests/snapshots/test_runs.py]
+snapshots: $(TOOLS) ## Update the snapshots of user-visible output: make snapshots [SNAPSHOTS=tests/snapshots/test_runs.py]
 	$(PYTEST) -q --snapshot-update $(SNAPSHOTS)
 
-recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journeys start from (10 minutes)
+recordings: $(TOOLS) host-packages test-packages ## Re-record the runs that the journey tests start from (10 minutes)
 	$(BIN)/python -m tests.journeys.record
 
 # ---- Steps of the targets above

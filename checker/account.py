@@ -22,8 +22,8 @@ from onethrone.checker.results import seconds
 
 LABELS: Final = {
     "longest_leaderless_s": "longest time without a leader",
-    "leaderless_from_s": "that time began at",
-    "longest_boot_s": "boot, until the first leader",
+    "leaderless_from_s": "longest leaderless period began at",
+    "longest_boot_s": "time from startup to the first leader",
 }
 """The labels of `outage_stats`."""
 

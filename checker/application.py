@@ -33,9 +33,9 @@ from onethrone.checker.waits import Duty
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
 """No run knows how often a proxy checks its servers.  This allows for three checks that are 20 s apart."""
-PROXY_HIT: Final = Reason("service-faulted", "its proxy had been hit by a fault, or had exited")
-FEW_TRIES: Final = Reason("few-tries", "the application's client did not keep trying")
-INTERRUPTED: Final = Reason("uncertain", "faults gave the application's client too little time in one piece")
+PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
+FEW_TRIES: Final = Reason("few-tries", "the application did not keep trying")
+INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the application enough uninterrupted time")
 
 
 def deadline_ns(run: RunOp) -> int:

@@ -7,7 +7,7 @@ these functions while a module is being imported.
 Names and codes also come from files, which another version or a custom promise may have written.  So every function
 that takes one has an answer for one that it does not know.
 
->>> promises()["epochs"].category, guarantee_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
+>>> guarantees()["epochs"].category, guarantee_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
 ('safety', 'unique-leader', 'critical', None)
 """
 
@@ -70,14 +70,14 @@ def guarantees() -> Mapping[str, Guarantee]:
     names = [guarantee.name for guarantee in declared]
     codes = [kind.code for guarantee in declared for kind in guarantee.violation_types]
     if repeated := {word for words in (names, codes) for word in words if words.count(word) > 1}:
-        raise ValueError(f"more than one promise declares {', '.join(sorted(repeated))}")
+        raise ValueError(f"more than one guarantee declares {', '.join(sorted(repeated))}")
     return dict(zip(names, declared, strict=True))
 
 
 def _declared_in(module: ModuleType) -> Guarantee:
     guarantee = getattr(module, "GUARANTEE", None)
     if not isinstance(guarantee, Guarantee):
-        raise ValueError(f"{module.__name__} has to end with GUARANTEE = Guarantee(...)")
+        raise ValueError(f"{module.__name__} must end with GUARANTEE = Guarantee(...)")
     for name, value in vars(module).items():
         if isinstance(value, ViolationType) and value not in guarantee.violation_types:
             raise ValueError(f"{module.__name__}: {name} is missing from the violation_types of its GUARANTEE")

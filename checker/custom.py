@@ -46,7 +46,7 @@ RESTS_ON: tuple[Proof, ...] = ("presence", "lines")
 
 @dataclass(frozen=True)
 class Violation:
-    """One violation of a promise.  A custom promise gives `message` and `ops`, and Onethrone fills in the rest.
+    """A violation of a guarantee. A custom guarantee sets `message` and `ops`, and Onethrone fills in the rest.
 
     Example:
         >>> Violation("put 7 is missing from the final read", ops=[]).message
@@ -54,26 +54,26 @@ class Violation:
     """
 
     message: str
-    """What happened, for people."""
+    """A human-readable description of what happened."""
     ops: Sequence[Op] = field(default=(), repr=False)
-    """The ops that prove it.  The promise broke at the latest of them."""
+    """The ops that prove the violation. The latest of them determines its time."""
     _: KW_ONLY
     guarantee: str = ""
-    """The name of the promise."""
+    """The name of the violated guarantee."""
     code: str = ""
-    """The stable name of this type of violation, such as `two-leaders`.  For your promises: `own:` and their name."""
+    """The stable name of the violation type, such as `two-leaders`. For a custom guarantee, `own:` plus its name."""
     servers: Sequence[str] = ()
-    """The hosts involved.  Default: those of the ops."""
+    """The hosts involved. Defaults to the hosts of the ops."""
     time_s: float | None = None
-    """When the promise broke, in seconds of the run."""
+    """When the violation happened, in seconds since the start of the run."""
     numbers: Mapping[str, float] = field(default_factory=dict)
-    """For our promises, the numbers in the message by name, such as `epoch` or `lost`."""
+    """For built-in guarantees, the numbers in the message by name, such as `epoch` or `lost`."""
     group: str | None = None
-    """For our promises, in a run with many leaders: the group in which it happened."""
+    """For built-in guarantees, the group in which the violation happened, if the system has several leaders."""
 
 
 class NotTested(Exception):
-    """Raise this in your promise if the history has nothing for it to judge.  It then neither held nor broke."""
+    """Raise this in a custom guarantee if the history contains nothing to check. It is then reported as not tested."""
 
 
 GuaranteeFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
@@ -133,7 +133,7 @@ def check_guarantees(guarantees: CustomGuarantees, ops: Iterable[Op], table: Tab
         table: The run's table.
     """
     by_name = {
-        name: not_checked(name, "it was not loaded; `onethrone check` does that")
+        name: not_checked(name, "this custom guarantee was not loaded; run `onethrone check` to check it")
         for name in table.run.custom_guarantees
     }
     for name, guarantee in guarantees.items():
@@ -150,13 +150,13 @@ def _run(name: str, function: GuaranteeFunction, ops: Iterable[Op], table: Table
             if findings.count == COUNTED_MAX:
                 break
     except NotTested as error:
-        untested = _one_line(str(error)) or "the history has nothing for it to judge"
+        untested = _one_line(str(error)) or "the history contains nothing for this guarantee to check"
     except AssertionError as error:
         findings.append(_converted(Violation(describe_error(error)), name, table.run, table.last_time), RESTS_ON)
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001 - also sys.exit(), pytest.fail() and pytest.skip()
-        reasons.append(Reason("guarantee-failed", f"it raised {describe_error(error)}"))
+        reasons.append(Reason("guarantee-failed", f"the guarantee raised {describe_error(error)}"))
     result = findings.result({}, reasons, untested)
     result.description = description_of(function)
     return result
@@ -166,22 +166,22 @@ def _iterable(outcome: Any) -> Iterable[Any]:
     if inspect.iscoroutine(outcome):
         outcome.close()
     if isinstance(outcome, str) or not isinstance(outcome, Iterable | Violation):
-        raise TypeError(f"a promise yields Violations, but this one returned {type(outcome).__name__}")
+        raise TypeError(f"a guarantee must yield Violations, but this one returned {type(outcome).__name__}")
     return [outcome] if isinstance(outcome, Violation) else outcome
 
 
 def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.Violation:
     if not isinstance(violation, Violation):
-        raise TypeError(f"a promise yields onethrone.Violation(message, ops), not {type(violation).__name__}")
+        raise TypeError(f"a guarantee must yield onethrone.Violation(message, ops), not {type(violation).__name__}")
     ops = [violation.ops] if isinstance(violation.ops, Op) else list(violation.ops)
     if not all(isinstance(op, Op) for op in ops):
-        raise TypeError("the ops of a Violation have to be ops of the history")
+        raise TypeError("the ops of a Violation must be ops from the history")
     time = max((op.time for op in ops), default=end) if violation.time_s is None else round(violation.time_s * 1e9)
     indexes = sorted({op.index for op in ops})
     hosts = {*violation.servers} or {op.server or str(op.process) for op in ops}
     return results.Violation(
         name,
-        _one_line(str(violation.message)).rstrip(".") or "it gives no reason",
+        _one_line(str(violation.message)).rstrip(".") or "no message given",
         indexes if len(indexes) <= OPS_MAX else [*indexes[: OPS_MAX - 1], indexes[-1]],
         [host for host in run.ensemble if host in hosts],
         [],

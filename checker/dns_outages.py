@@ -45,7 +45,7 @@ def dns_outage(
     """
     since, until = span
     length = f" for {format_duration(seconds(until - since))}" if until > since else ""
-    message = f"{what}{length}, when {dns.describe(faults)}"
+    message = f"{what}{length} after {dns.describe(faults)}"
     outage = Violation(guarantee, message, [], list(servers), faults, since, since, until, code, explained_by=DNS_FAULT)
     outage.numbers = {"duration_s": seconds(until - since)}
     return [outage] if faults else []
@@ -66,7 +66,7 @@ def of_leaders(table: Table) -> Iterator[Violation]:
             for span in (span for span in _left_out(table, host).within(since, until) if span[1] - span[0] > least_ns):
                 faults = [one for one in dns.causes(table, hosts, *span) if _involves(one, host)]
                 yield from dns_outage(
-                    "convergence", "left-out", f"{host} followed no {run.words.leader}", [host], faults, span
+                    "convergence", "left-out", f"{host} did not follow any {run.words.leader}", [host], faults, span
                 )
 
 
@@ -120,4 +120,4 @@ def describe(outages: Sequence[Violation]) -> str:
     shown = [outages[0], *[one for one in outages if one.code == "exit" != outages[0].code][:1]]
     more = f" (and {plural(len(outages) - len(shown), 'more outage')})" if len(outages) > len(shown) else ""
     events = ". Also, ".join(f"at {seconds(one.time):.1f} s, {one.message}" for one in shown)
-    return f"Wrong names, not held against the system: {events}{more}."
+    return f"Impact of DNS faults (not counted as a violation): {events}{more}."

@@ -12,7 +12,7 @@ The rules:
     `checker.leases` those for judging it.
 
 >>> [f"waiting for a first {kind.evidence}" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
-['waiting for a first leader', 'waiting for a first act']
+['waiting for a first leader', 'waiting for a first ACT line']
 """
 
 from __future__ import annotations
@@ -55,30 +55,33 @@ AMONG_SERVERS = ElectionKind(
     evidence="leader",
     changes="elections",
     usual_targets=("leader", "follower"),
-    unsettled="not every server follows one leader",
+    unsettled="the servers still do not all follow one leader",
     phases={
         "calm": "warm-up: no faults yet",
-        "storm": "storm: faults overlap",
-        "majority": "majority recovery: some servers stay faulty, the rest must converge",
-        "everyone": "full recovery: all faults are healed, all servers must converge",
-        "end": "the schedule is over",
+        "storm": "fault phase: faults may overlap",
+        "majority": "majority recovery: some servers stay faulty, and the rest must agree on a leader",
+        "everyone": "full recovery: all faults are healed, and all servers must agree on a leader",
+        "end": "the fault schedule has finished",
     },
-    held={"converged": ", held until the cluster had converged", "bound": ", held until the bound had passed"},
+    held={
+        "converged": " (it stayed active until the cluster recovered)",
+        "bound": " (it stayed active until the deadline passed)",
+    },
 )
 
 THROUGH_LEASE = ElectionKind(
     name="lease",
     host="host",
     contender="candidate",
-    evidence="act",
-    changes="takeovers",
+    evidence="ACT line",
+    changes="failovers",
     usual_targets=("working", "waiting"),
-    unsettled="the store does not serve, or nobody acts,",
+    unsettled="the lock service is still unavailable or no candidate is working as leader",
     phases={
         **AMONG_SERVERS.phases,
-        "storm": "storm: faults hit the candidates and the store",
-        "majority": "partial recovery: some hosts stay faulty, one candidate must act",
-        "everyone": "full recovery: all faults are healed, one candidate must act",
+        "storm": "fault phase: faults hit the candidates and the lock service",
+        "majority": "partial recovery: some hosts stay faulty, and one candidate must work as leader",
+        "everyone": "full recovery: all faults are healed, and one candidate must work as leader",
     },
-    held={"bound": ", held to the end of its wait"},
+    held={"bound": " (it stayed active until the wait timed out)"},
 )

@@ -38,7 +38,7 @@ from onethrone.checker.results import format_duration, seconds
 from onethrone.checker.schema import Count
 from onethrone.checker.units import Seconds
 
-OWN_LOSS: Final = " (a primary restarted without its data; check its persistence)"
+OWN_LOSS: Final = " (a primary restarted without its data; check its persistence settings)"
 
 
 class Window(NamedTuple):
@@ -259,9 +259,13 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         """Returns sentences for a headline, less those that the violations with these codes say already.
 
         >>> FailoverCost(Replication(loss_setting="WAIT"), 900, 102, windows=1, window_s=8.2).describe()
-        'Lost 102 of 900 acknowledged writes, over 8.20 s (WAIT would limit that).'
+        'Lost 102 of 900 acknowledged writes in a window of 8.20 s (configure WAIT to reduce this).'
         """
-        return " ".join(f"{impact}{details}." for impact, details in self._sentences(reported_codes))
+        return " ".join(self.sentences(reported_codes))
+
+    def sentences(self, reported_codes: Collection[str] = ()) -> list[str]:
+        """Returns the sentences of `describe`. Any harm comes first."""
+        return [f"{impact}{details}." for impact, details in self._sentences(reported_codes)]
 
     def describe_briefly(self) -> str:
         """Returns `describe`, without the windows and the advice."""
@@ -274,30 +278,33 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             yield loss, length + (OWN_LOSS if self.own_loss else advice(settings.loss_setting))
         if self.uncounted:
             runs = f" in {plural(self.uncounted, 'run')}" if self.acknowledged else ""
-            yield f"Lost writes could not be counted{runs}", ", since no primary answered the final read"
-        elif self.acknowledged and not self.lost:
-            yield f"None of {plural(self.acknowledged, 'acknowledged write')} was lost", ""
+            yield f"Lost writes could not be counted{runs}", ", because no primary answered the final read"
         if self.splits and "two-primaries" not in reported_codes:
             length = f"{f'{self.splits:,} times, for up to' if self.splits > 1 else 'for'}"
-            split = f"Two primaries took writes {length} {format_duration(self.two_primaries_s)}"
+            split = f"Two primaries accepted writes {length} {format_duration(self.two_primaries_s)}"
             yield split, advice(settings.fencing_setting)
         if self.not_rejoined:
-            remedy = f" ({settings.rewind_setting} would allow that)" if settings.rewind_setting else ""
+            remedy = f" (configure {settings.rewind_setting} to allow this)" if settings.rewind_setting else ""
             yield f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover", remedy
         if self.read_only:
-            yield "The primary was left with too few replicas to take writes", ""
+            yield "The primary was left with too few replicas to accept writes", ""
         if self.reconnect_wait_s and "did-not-reconnect" not in reported_codes:
-            wait = f"The application's client could not write for {format_duration(self.reconnect_wait_s)}"
-            yield wait, ", although servers took writes (check how it finds the primary)"
+            wait = f"The application could not write for {format_duration(self.reconnect_wait_s)}"
+            yield wait, ", although the primary accepted writes (check how the application finds the primary)"
+        if self.acknowledged and not (self.lost or self.uncounted):
+            yield f"None of {plural(self.acknowledged, 'acknowledged write')} was lost", ""
 
 
 def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> tuple[str, str]:
     """Returns a sentence on lost writes, without its period, in two parts: how many, and for how long."""
-    verb = "The servers diverged; the primary lacks" if diverged else "Lost"
-    length = f"{f'in {windows:,} windows of up to' if windows > 1 else 'over'} {format_duration(window_s)}"
-    return f"{verb} {lost:,} of {plural(acknowledged, 'acknowledged write')}", f", {length}"
+    loss = f"Lost {lost:,} of {plural(acknowledged, 'acknowledged write')}"
+    if diverged:
+        loss += " on the primary (the servers diverged)"
+    if windows > 1:
+        return loss, f" in {windows:,} windows of up to {format_duration(window_s)}"
+    return loss, f" in a window of {format_duration(window_s)}"
 
 
 def advice(setting: str) -> str:
     """Returns the words, after a space, that name a setting which would limit the damage; or nothing."""
-    return f" ({setting} would limit that)" if setting else ""
+    return f" (configure {setting} to reduce this)" if setting else ""

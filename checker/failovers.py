@@ -73,8 +73,8 @@ def why_no_deadline(run: RunOp) -> Reason | None:
     """Returns why the run can judge no failover, whatever its faults do; None if it can."""
     if _guarantee(run) not in run.unchecked:
         return None
-    why = f'no bound says how long one may take; add {_guarantee(run)} = "30s", or your own bound, under [guarantees]'
-    return Reason(NO_DEADLINE, f"no failover of {run.cluster_under_test} can be judged, because {why} in a system file")
+    advice = f'add {_guarantee(run)} = "30s" (or your own deadline) under [guarantees] in a system file'
+    return Reason(NO_DEADLINE, f"failovers of {run.cluster_under_test} cannot be checked without a deadline; {advice}")
 
 
 def why_none(run: RunOp) -> Reason:

@@ -60,12 +60,12 @@ def describe(speedup: float, results: Collection[Result], listed: Sequence[Viola
         r for r in _liveness(results) if "deadline_s" in r.stats and catalog.declared_as(r.name) == r.name
     ]
     deadlines = join_with_and([f"{result.stats['deadline_s']:g} s for {result.name}" for result in with_deadlines])
-    text = f"The timeouts were divided by {speedup:g}"
-    text += f", but the bounds are those of your own settings: {deadlines}." if deadlines else "."
+    text = f"Timeouts were shortened {speedup:g}x"
+    text += f", but the deadlines are based on your normal timeouts: {deadlines}." if deadlines else "."
     if listed:
         length, deadline = (format_duration(listed[0].numbers[name]) for name in ("duration_s", "deadline_s"))
         text += (
-            f" {plural(len(listed), 'wait')} missed only the shorter bound of the divided timeouts, which is no"
-            f" violation (up to {length} for {listed[0].guarantee}, against {deadline})."
+            f" In {plural(len(listed), 'case')}, only the deadline for the shortened timeouts was missed, which is not"
+            f" a violation (worst case: {listed[0].guarantee} took {length}; shortened deadline {deadline})."
         )
     return text

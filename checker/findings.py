@@ -127,7 +127,7 @@ class Findings:
             self.add_unproven(finding, uncertainty)
         elif self._is_unconfirmed:
             if not result.unconfirmed:
-                self.add_unproven(finding, Reason(UNCONFIRMED, f"the timeouts were divided by {table.run.speedup:g}"))
+                self.add_unproven(finding, Reason(UNCONFIRMED, f"the timeouts were shortened {table.run.speedup:g}x"))
             result.unconfirmed.append(finding)
         elif result.checked and gray_faults.apply_limits(finding, table.run):
             result.known_limits.append(finding)
@@ -136,19 +136,19 @@ class Findings:
 
     def add_unproven(self, finding: Violation, uncertainty: Reason) -> None:
         """Adds a finding whose proof is in doubt, as a reason with the code of that doubt."""
-        message = f"not counted as a violation, because {uncertainty.message}: {finding.message}"
+        message = f"a possible violation was not counted, because {uncertainty.message}. Observed: {finding.message}"
         self._result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers)))
 
     def _add_fault_impact(self, finding: Violation, causes: Iterable[Change]) -> None:
         finding.faults, finding.explained_by = as_faults(causes), DATA_FAULT
         self._result.fault_impact.append(finding)
         if impact.rule_of(finding) != "forgotten state":
-            self.add_unproven(finding, Reason(DATA_FAULT, f"it may be damage from {describe_causes([finding])}"))
+            self.add_unproven(finding, Reason(DATA_FAULT, f"it may have been caused by {describe_causes([finding])}"))
 
     def _add_dns_faults(self, finding: Violation) -> None:
         span = (finding.since or finding.time, finding.until or finding.time)
         if causes := {cause["fault"]: cause for cause in dns.causes(self._table, self._table.run.ensemble, *span)}:
-            finding.message += f"; meanwhile, {dns.describe(causes.values())}"
+            finding.message += f"; at the same time, {dns.describe(causes.values())}"
             active = [causes.pop(fault["fault"], {}) | fault for fault in finding.faults]
             finding.faults = [*active, *causes.values()]
 

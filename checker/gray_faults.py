@@ -18,7 +18,7 @@ A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`.  The rules:
 
 >>> fault = {"fault": "f1", "f": "flap", "class": "bad link", "links": [["n1", "n2"], ["n2", "n1"]], "role": "leader"}
 >>> describe([fault]), to_toml(limit_of(fault | {"shape": "link"}))
-('a bad link n1 <-> n2 (flap f1)', '{ type = "flap", role = "leader", shape = "link" }')
+('a faulty link n1 <-> n2 (flap f1)', '{ type = "flap", role = "leader", shape = "link" }')
 """
 
 from __future__ import annotations
@@ -45,10 +45,20 @@ KNOWN_LIMIT = "known-limit"
 `faults`.
 """
 
-TOO_OLD = Reason("old-history", "this history is from before gray faults were judged")
-MAY_BE_LIMIT = Reason("uncertain", "it is unclear whether the fault of a known limit was active all that time")
+TOO_OLD = Reason("old-history", "this history was recorded before Onethrone checked gray failures")
+MAY_BE_LIMIT = Reason(
+    "uncertain", "the outage may be a known limit (it is unclear whether that fault was active the whole time)"
+)
 
 LINKS_NAMED_MAX = 3
+_CLASS_WORDS = {
+    "bad disk": "faulty disk",
+    "bad link": "faulty link",
+    "bad port": "faulty port",
+    "one-way cut": "one-way partition",
+    "wrong name": "DNS fault",
+}
+"""What a sentence calls a fault's `class`, where that differs from the value in `results.json`."""
 _ON_HOSTS = {
     "program": "stopped program",
     "clock": "skewed clock",
@@ -122,9 +132,15 @@ def describe(faults: Iterable[Mapping[str, Any]], briefly: bool = False) -> str:
     """Names the gray ones among a violation's `faults`.  `briefly` names only the first, for a headline."""
     gray = [fault for fault in faults if "class" in fault]
     if briefly and gray:
-        return f"a {gray[0]['class']} {_place(gray[0], 1)}"
-    names = [f"a {one['class']} {_place(one, LINKS_NAMED_MAX)} ({one['f']} {one['fault']})" for one in gray]
-    return join_with_and(names) or "a gray fault"
+        return _name(gray[0], 1)
+    names = [f"{_name(one, LINKS_NAMED_MAX)} ({one['f']} {one['fault']})" for one in gray]
+    return join_with_and(names) or "a gray failure"
+
+
+def _name(fault: Mapping[str, Any], links_max: int) -> str:
+    if fault["class"] == REMOVED_SERVER:
+        return f"the removed server {join_with_and(fault['members'])} still running"
+    return f"a {_CLASS_WORDS.get(fault['class'], fault['class'])} {_place(fault, links_max)}"
 
 
 def _place(fault: Mapping[str, Any], links_max: int) -> str:
@@ -134,7 +150,7 @@ def _place(fault: Mapping[str, Any], links_max: int) -> str:
     links = {tuple(link) for link in fault["links"]}
     arrows = [f"{a} {'<->' if (b, a) in links else '->'} {b}" for a, b in sorted(links) if a < b or (b, a) not in links]
     if len(arrows) <= links_max:
-        return port + ", ".join(arrows)
+        return f"{port}on {', '.join(arrows)}" if port else ", ".join(arrows)
     common = set.intersection(*map(set, links))
     return f"{port}at {min(common)}" if common else f"{port}on {plural(len(arrows), 'link')}"
 
@@ -145,11 +161,11 @@ def limit_of(fault: Mapping[str, Any]) -> KnownLimit:
 
 
 def name_limit(outage: Violation) -> str:
-    """Names the known limit that covers an outage: "partition (deaf) of the leader"."""
+    """Names the known limit that covers an outage: "partition (deaf) on the leader"."""
     limit = limit_of(outage.faults[0])
     details = ", ".join(filter(None, [limit.shape, f"port {limit.port}" if limit.port else ""]))
     fault_type = f"{limit.type} ({details})" if details else limit.type
-    return f"{fault_type} of {'the' if limit.role == 'leader' else 'a'} {limit.role}"
+    return f"{fault_type} on {'the' if limit.role == 'leader' else 'a'} {limit.role}"
 
 
 def to_toml(limit: KnownLimit) -> str:
@@ -165,12 +181,14 @@ def apply_limits(outage: Violation, run: RunOp) -> bool:
     listed = _listed(outage, run)
     if any(_covers(fault, outage) for fault in listed):
         if unlisted := [fault for fault in gray if fault not in listed]:
-            outage.message += f"; no known limit lists {describe(unlisted)}"
+            outage.message += f"; no known limit covers {describe(unlisted)}"
         outage.explained_by = KNOWN_LIMIT
         outage.faults = [*listed, *(fault for fault in outage.faults if fault not in listed)]
     elif gray and not listed:
         line = f"known_limits = [{to_toml(limit_of(gray[0]))}]"
-        outage.message += f"; if you accept that, add this at the top of the plan or the system file: {line}"
+        outage.message += (
+            f"; to accept this outage as a known limit, add this line at the top of the plan or system file: {line}"
+        )
     return outage.explained_by == KNOWN_LIMIT
 
 

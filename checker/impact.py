@@ -29,7 +29,7 @@ REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
 """The codes that only the damage of a data fault has.  Its other codes are those of violations."""
 
 _FAULT_SENTENCES = {
-    REFUSED_DATA: "{} refused to serve with the changed data.",
+    REFUSED_DATA: "{} refused to run with the modified data.",
     NOT_REJOINED: "{} never rejoined.",
 }
 
@@ -67,12 +67,24 @@ def impact_of(results: Sequence[Result], words: Vocabulary) -> list[Impact]:
     return impact
 
 
+def name_cluster(sentence: str, code: str, cluster: str) -> str:
+    """Makes the cluster the subject of an impact sentence, unless that type of violation names its own subject.
+
+    >>> name_cluster("Two leaders in term 1.", "two-leaders", "etcd")
+    'etcd had two leaders in term 1.'
+    """
+    violation_type = catalog.violation_types().get(code)
+    if violation_type is None or not violation_type.headline:
+        return sentence
+    return violation_type.headline.format(cluster=cluster, impact=sentence[:1].lower() + sentence[1:])
+
+
 def describe_causes(impact: Sequence[Violation]) -> str:
-    """Names the data faults behind this damage: "the wipe of n2 (f1)", or "4 data faults on n2"."""
+    """Names the data faults behind this damage: "the wipe fault on n2 (f1)", or "4 data faults on n2"."""
     causes = {(fault["fault"], fault["f"], host) for one in impact for fault in one.faults for host in fault["hosts"]}
     names, fault_types, hosts = (sorted({cause[part] for cause in causes}) for part in range(3))
     if len(names) == 1:
-        return f"the {fault_types[0]} of {join_with_and(hosts)} ({names[0]})"
+        return f"the {fault_types[0]} fault on {join_with_and(hosts)} ({names[0]})"
     return f"{len(names)} data faults on {join_with_and(hosts)}"
 
 
@@ -94,12 +106,12 @@ def fault_impact_of(impact: Sequence[Violation], results: Sequence[Result], word
 def _sentence(of: Phrases) -> str:
     worst, count, groups = of.worst, of.result.violation_count, of.groups
     if worst.code.startswith(PREFIX):
-        return f"Your promise {worst.guarantee} was broken{f' {count:,} times' if count > 1 else ''}."
+        return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
     if worst.code not in catalog.violation_types():  # from a version without codes, or a later one
-        return f"The promise {worst.guarantee} was broken."
+        return f"The {worst.guarantee} guarantee was violated."
     text = catalog.violation_types()[worst.code].impact(of)
     if worst.since is not None and len(of.violations) > 1:
-        return f"{text} ({'one' if of.at_least else 'the longest'} of {count:,} cases)."
+        return f"{text} ({'one' if of.at_least else 'the longest'} of {count:,} occurrences)."
     if len(groups) > 1:
         return f"{text} in {of.at_least}{plural(len(groups), of.words.group)}."
     return f"{text} ({of.words.group} {worst.group})." if groups else f"{text}."

@@ -55,8 +55,10 @@ class ViolationType:
     Attributes:
         code: Its stable name.  Programs group and compare failures by it, never by a message.
         severity: How bad it is.
-        title: What happened, for a list of many runs: "two leaders shared an epoch".
+        title: What happened, for a list of many runs: "a server crashed".
         impact: Returns what all violations of this type did to one run, for the headline, without a period.
+        headline: How the terminal's headline names the cluster, such as "{cluster} had {impact}". The impact then
+            starts in lowercase. Empty if the impact has a subject of its own.
         rank: Its place among the types of the same severity.  The lowest is the worst.
         extent: Returns a key that is greater for the worse of two violations.  Of equal ones, the earlier is worse.
         data_fault_rule: How a data fault can explain it.  Without a rule, it counts in spite of such faults.
@@ -66,6 +68,7 @@ class ViolationType:
     severity: Severity
     title: str
     impact: Callable[[Phrases], str]
+    headline: str = ""
     rank: int = 1000
     extent: Callable[[Violation], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
@@ -102,7 +105,7 @@ class Guarantee:
         deadline: Its time bound, if systems state one.
         warns_if_unenforced: Returns whether the summary mentions the violations in a result that is not judged.
         stat_labels: Labels for those keys of `Result.stats` that do not explain themselves.
-        condition: What lasts during a violation that has a span, for the timeline: "no common {leader}".
+        condition: What lasts during a violation that has a span, for the timeline: "no agreement on a {leader}".
         held: Returns a clause for the summary of a valid run in which it held.
         unharmed: Returns a sentence for the report of an invalid run in which it held; or nothing.
         remark: Returns sentences for the summary of any run; or nothing.
@@ -134,23 +137,25 @@ class Guarantee:
         return not {"votes", "disk", "restarts", "internals"}.isdisjoint(self.needs)
 
     def __post_init__(self) -> None:
-        _check_name("promise", self.name)
+        _check_name("guarantee name", self.name)
         _check_choice(self.name, "category", self.category, Category)
         for need in self.needs:
             _check_choice(self.name, "needs", need, Need)
         if not self.violation_types:
-            raise ValueError(f"{self.name}: a promise needs violation_types")
+            raise ValueError(f"{self.name}: a guarantee needs at least one entry in violation_types")
         try:
             ZAB.fill(self.statement + self.condition)
         except LookupError:
-            raise ValueError(f"{self.name}: its texts may only contain {{leader}} and {{epoch}}") from None
+            raise ValueError(
+                f"{self.name}: statement and condition may only contain the placeholders {{leader}} and {{epoch}}"
+            ) from None
 
 
 def _check_name(what: str, name: str) -> None:
     if not re.fullmatch(r"[a-z0-9]+(-[a-z0-9]+)*", name):
-        raise ValueError(f"the {what} {name!r} has to be lowercase words with hyphens, such as 'two-leaders'")
+        raise ValueError(f"the {what} {name!r} must be lowercase words joined by hyphens, such as 'two-leaders'")
 
 
 def _check_choice(name: str, key: str, value: str, choices: Any) -> None:
     if value not in get_args(choices):
-        raise ValueError(f"{name}: {key} has to be one of {', '.join(get_args(choices))}, not {value!r}")
+        raise ValueError(f"{name}: {key} must be one of {', '.join(get_args(choices))}, not {value!r}")

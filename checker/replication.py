@@ -10,32 +10,31 @@ _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How a primary is replaced, if its replicas do not vote (docs/checking.md, "Primaries")."""
+    """How failover works in a primary-replica system, whose replicas do not vote (docs/checking.md, "Primaries")."""
 
     coordinators: tuple[str, ...] = ()
-    """The servers of the store, or the Sentinels: services by name, and members by host.  None: they are out of reach
-    of the run's faults."""
+    """The DCS servers or the Sentinels, as service names or member hosts. Empty if faults cannot reach them."""
     quorum: _Count = 0
-    """How many deciders must agree, if that is more than a majority."""
+    """How many coordinators must agree on a failover, if that is more than a majority."""
     ineligible: tuple[str, ...] = ()
-    """The members that the settings never promote, by host."""
+    """The hosts of the members that are configured never to be promoted."""
     holds_lock: bool = False
-    """Whether the deciders are a store, and a primary steps down when it cannot renew its lock there."""
+    """Whether the primary holds a lock in a DCS, and steps down when it cannot renew the lock."""
     failsafe: bool = False
-    """Whether it stays all the same while it reaches every replica."""
+    """Whether a primary that cannot renew its lock stays primary as long as it can reach every replica."""
     replicas_required: _Count = 0
-    """How many replicas a primary must reach to acknowledge a write."""
+    """How many replicas the primary must be able to reach to acknowledge a write."""
     synchronous: bool = False
-    """Whether only a synchronous standby is promoted, and commits wait for it."""
+    """Whether commits wait for a synchronous standby, and only that standby can be promoted."""
     agent: str = ""
-    """The program beside each server that holds its lock, and promotes and demotes it, such as "patroni"."""
+    """The program that runs next to each server, holds its lock, and promotes or demotes it, such as "patroni"."""
     settle_s: Seconds = 0.0
-    """For how long a replica must have followed before the deciders know that they can promote it."""
+    """How long a replica must have been replicating before the coordinators will promote it, in seconds."""
     rewinds: bool = True
-    """Whether a member that has diverged from the primary is made to follow it all the same."""
+    """Whether a member that has diverged from the primary is rewound so that it can rejoin."""
     rewind_setting: str = ""
-    """The setting that would allow that, such as "use_pg_rewind"; for messages."""
+    """The setting that enables rewinding, such as "use_pg_rewind". Only used in messages."""
     loss_setting: str = ""
-    """The setting that would limit lost writes, such as "synchronous_mode_strict"; for messages."""
+    """The setting that reduces lost writes, such as "synchronous_mode_strict". Only used in messages."""
     fencing_setting: str = ""
-    """The setting that would limit the time with two primaries; for messages."""
+    """The setting that shortens the time with two primaries, such as "watchdog". Only used in messages."""

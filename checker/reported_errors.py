@@ -5,7 +5,7 @@
 ...     errors.add(Op(7, 1_500_000_000, host, "info", "complaint", {"signature": "write out of order", "count": count}))
 >>> errors.add(Op(9, 1_600_000_000, "n1", "info", "complaint", {"signature": "digest mismatch", "line": "First ..."}))
 >>> errors.summary()
-'The servers themselves reported 230 writes out of order and 1 digest mismatch.'
+'The servers logged 230 writes out of order and 1 digest mismatch.'
 >>> errors.errors[0].hosts, errors.errors[1].line
 (['n1', 'n2'], 'First ...')
 """
@@ -26,7 +26,7 @@ NAMED_MAX = 5
 """Maximum number of signatures in the summary."""
 SUMMARY_CHARS = 250
 """Maximum number of characters that the summary spends on signatures, unless the first is longer."""
-_OTHERS = "error of another kind"
+_OTHERS = "error of another type"
 _NOUN = re.compile(r"[^:]*?(?= (?:above|in|of|on|out|with) |$)")
 """What there may be several of: "write" in "write out of order"."""
 _WORDS = re.compile(r"([A-Za-z][\w.'-]* ){0,3}[A-Za-z][\w.-]+")
@@ -122,6 +122,6 @@ class ReportedErrors:
         while len(phrases) > 1 and sum(map(len, phrases)) > SUMMARY_CHARS:
             phrases.pop()
         if len(errors) > len(phrases):
-            phrases.append(f"{plural(len(errors) - len(phrases), 'more kind')} of errors")
+            phrases.append(plural(len(errors) - len(phrases), "other error type"))
         first = ", ".join(phrases[:-1])
-        return f"The servers themselves reported {first}{' and ' if first else ''}{phrases[-1]}."
+        return f"The servers logged {first}{' and ' if first else ''}{phrases[-1]}."

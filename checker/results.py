@@ -66,13 +66,13 @@ class Violation(msgspec.Struct, omit_defaults=True):
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Why a promise, or a whole run, is unknown (docs/checking.md, "The verdict", lists the codes)."""
+    """Why a guarantee or a whole run is inconclusive. docs/checking.md lists the codes."""
 
     code: str
     message: str
     servers: tuple[str, ...] = ()
     guarantee: str | None = None
-    """In a verdict's list, the promise that it belongs to; None if it concerns the whole run."""
+    """The guarantee that this reason belongs to, or None if it concerns the whole run."""
     groups: tuple[str, ...] = ()
 
 

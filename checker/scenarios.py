@@ -47,9 +47,9 @@ class Reach(msgspec.Struct, frozen=True):
     def why_not(self) -> str:
         """Why it was not reached; empty if it was."""
         if not self.tried:
-            return self.impossible or "never drawn; a long enough campaign draws each"
+            return self.impossible or "not selected in any run; a long enough campaign selects every scenario"
         lack = SIGNS[self.lacked].lack if self.lacked in SIGNS else "its faults did not take effect"
-        return "" if self.reached else f"in {'1 try' if self.tried == 1 else f'{self.tried:,} tries'}, {lack}"
+        return "" if self.reached else f"in {'1 attempt' if self.tried == 1 else f'{self.tried:,} attempts'}, {lack}"
 
 
 def of(table: Table) -> dict[str, Reach]:
@@ -86,21 +86,21 @@ def describe(scenarios: Mapping[str, Reach]) -> str:
     """Returns a sentence on those that were reached; empty if the run has no scenarios.
 
     >>> describe({"stale-voter": Reach(3, 2), "long-partition": Reach()})
-    'Reached 1 of 2 scenarios: stale-voter (2).'
+    'Covered 1 of 2 scenarios: stale-voter (2).'
     """
     reached = [f"{name} ({reach.reached:,})" for name, reach in scenarios.items() if reach.reached]
     names = f": {join_with_and(reached)}" if reached else ""
-    return f"Reached {len(reached)} of {plural(len(scenarios), 'scenario')}{names}." if scenarios else ""
+    return f"Covered {len(reached)} of {plural(len(scenarios), 'scenario')}{names}." if scenarios else ""
 
 
 def describe_briefly(scenarios: Mapping[str, Reach]) -> str:
     """Returns their number, for a verdict.  It names only a missing long cut, which no other fault can stand in for.
 
     >>> describe_briefly({"stale-voter": Reach(3, 2), "long-partition": Reach()})
-    'Reached 1 of 2 scenarios; no long cut was tested.'
+    'Covered 1 of 2 scenarios; no long partition was tested.'
     """
     missed = unreached(scenarios)
-    caveat = "; no long cut was tested" if "long-partition" in missed else ""
+    caveat = "; no long partition was tested" if "long-partition" in missed else ""
     return (
-        f"Reached {len(scenarios) - len(missed)} of {plural(len(scenarios), 'scenario')}{caveat}." if scenarios else ""
+        f"Covered {len(scenarios) - len(missed)} of {plural(len(scenarios), 'scenario')}{caveat}." if scenarios else ""
     )

@@ -120,17 +120,17 @@ LIMITS = {"lost_writes": "durability", "lost_writes_s": "durability", "two_prima
 
 
 class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How long a wrong name can outlast its fault in a system's processes, in seconds (`checker.facts.dns`).
+    """How long a DNS fault can still affect a system's processes after it has ended, in seconds.
 
-    The defaults are the longest of the common runtimes, so a system that states nothing is not accused of them.
+    The defaults are the longest values among common runtimes, so they cannot cause a false failure.
     """
 
     timeout_s: Seconds = 10.0
-    """How long a lookup waits for a silent resolver.  glibc and Go try twice, for 5 s each (resolv.conf(5))."""
+    """How long a lookup waits for an unresponsive resolver. glibc and Go try twice, for 5 s each (resolv.conf(5))."""
     cache_s: Seconds = 30.0
-    """How long an address is remembered.  The default is the JVM's `networkaddress.cache.ttl`."""
+    """How long an address is cached. The default is the JVM's `networkaddress.cache.ttl`."""
     negative_cache_s: Seconds = 10.0
-    """How long a failed lookup is remembered.  The default is the JVM's `networkaddress.cache.negative.ttl`."""
+    """How long a failed lookup is cached. The default is the JVM's `networkaddress.cache.negative.ttl`."""
 
 
 class FastDeadlines(msgspec.Struct, frozen=True):
@@ -217,16 +217,19 @@ class KnownLimit(
     forbid_unknown_fields=True,
     omit_defaults=True,
 ):
-    """A gray fault that a system is known not to survive (docs/checking.md, "Known limits").  All fields must match."""
+    """A gray failure that a system is known not to survive (docs/checking.md, "Known limits").
+
+    An outage during such a fault does not fail the run. The fault must match all fields.
+    """
 
     type: str = msgspec.field(default="", name="kind")
     """The fault type. Plans and system files call it `type`; the history calls it `kind`."""
     role: Literal["leader", "follower"] | None = None
-    """"leader" if a server that the fault was aimed at leads when it begins."""
+    """"leader" if a server that the fault targets is the leader when the fault starts, otherwise "follower"."""
     shape: str = ""
-    """Empty for a fault of servers."""
+    """The shape of a network fault. Empty for a fault that affects servers instead of links."""
     port: int | None = None
-    """None for a fault that hits all ports."""
+    """The affected port, or None for a fault that affects all ports."""
 
 
 class RunOp(msgspec.Struct):
@@ -839,11 +842,11 @@ class Reconfigure(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Members(msgspec.Struct, frozen=True):
-    """A configuration, by host.  As the value of `members`: what one server lists.
+    """A cluster's membership, as reported by one server.
 
     Attributes:
-        voters: The members that vote.
-        learners: The members that do not.
+        voters: The hosts of the voting members.
+        learners: The hosts of the non-voting members.
     """
 
     voters: tuple[str, ...]

@@ -115,7 +115,7 @@ def _failover(at: Occurrence) -> bool:
     )
 
 
-@_sign("no server restarted within an election")
+@_sign("no server restarted during an election")
 def _restart_in_election(at: Occurrence) -> bool:
     """It was looking for a leader, or had only just found one.  Nobody led a quorum while it was down."""
     for one in at.absences:
@@ -133,7 +133,7 @@ def _restart_in_election(at: Occurrence) -> bool:
     return False
 
 
-@_sign("no server that had missed a leader or a write came back during an election")
+@_sign("no server that had missed a leader change or a write rejoined during an election")
 def _stale_voter(at: Occurrence) -> bool:
     missed = [*at.wins, *at.during(writes.acknowledgements(at.table))]
     led, soon_ns = account.led(at.table), at.table.run.detection_ns
@@ -141,7 +141,7 @@ def _stale_voter(at: Occurrence) -> bool:
     return any(one.since < op.time < one.until for one in returns for op in missed)
 
 
-@_sign("no election showed rival candidates or a second round")
+@_sign("no election had competing candidates or a second round")
 def _contested(at: Occurrence) -> bool:
     """Votes of one epoch went to different servers, or a leader skipped an epoch, or a server changed its round."""
     candidates = defaultdict(set)
@@ -161,7 +161,7 @@ def _contested(at: Occurrence) -> bool:
     )
 
 
-@_sign("no fault struck between a request to step down and the next leader")
+@_sign("no fault hit between a step-down request and the election of the next leader")
 def _handover(at: Occurrence) -> bool:
     asked = [fault for fault in at.table.faults if fault.f == "step-down" and at.since <= fault.since < at.until]
     return any(
@@ -177,12 +177,12 @@ def _handover(at: Occurrence) -> bool:
 # ---- logs ----
 
 
-@_sign("no cut-off leader was left with unacknowledged writes")
+@_sign("no isolated leader was left with unacknowledged writes")
 def _tail(at: Occurrence) -> bool:
     return any(_has_tail(at, one) for one in at.deposed)
 
 
-@_sign("no two leaders in a row were cut off with unacknowledged writes")
+@_sign("no two leaders in a row were isolated with unacknowledged writes")
 def _leaders_in_a_row(at: Occurrence) -> bool:
     return any(old.host != new.host and _has_tail(at, old) and _has_tail(at, new) for old, new in pairwise(at.deposed))
 
@@ -206,7 +206,7 @@ def _absentee_led(at: Occurrence) -> bool:
     return any(win.process == one.host and win.time >= one.until for one in first for win in at.wins)
 
 
-@_sign("no server reported that it installed a snapshot; that takes low thresholds, and the event `snapshot`")
+@_sign("no server reported installing a snapshot (this requires low snapshot thresholds and the `snapshot` event)")
 def _snapshot(at: Occurrence) -> bool:
     return bool(at.during(at.table.ops("snapshot")))
 
@@ -225,12 +225,12 @@ def _coordinators_lost(at: Occurrence, fault: Fault) -> set[str]:
     }.intersection(at.table.run.coordinators)
 
 
-@_sign("the primary never lacked most deciders for long enough to miss them", key="deciders-out")
+@_sign("the primary never lost a majority of the coordinators for long enough to notice", key="deciders-out")
 def _coordinators_out(at: Occurrence) -> bool:
     return any(2 * len(_coordinators_lost(at, fault)) > len(at.table.run.coordinators) for fault in at.faults)
 
 
-@_sign("no cut left the primary with a minority of the deciders", key="decider-with-primary")
+@_sign("no partition left the primary with a minority of the coordinators", key="decider-with-primary")
 def _coordinator_with_primary(at: Occurrence) -> bool:
     count = len(at.table.run.coordinators)
     return any(
@@ -238,14 +238,14 @@ def _coordinator_with_primary(at: Occurrence) -> bool:
     )
 
 
-@_sign("no replica took over while a decider was out", key="decider-lost")
+@_sign("no replica took over while a coordinator was unavailable", key="decider-lost")
 def _coordinator_lost(at: Occurrence) -> bool:
     return any(
         fault.since < win.time < fault.until and _coordinators_lost(at, fault) for fault in at.faults for win in at.wins
     )
 
 
-@_sign("the primary did not die while a replica was cut off from it")
+@_sign("the primary did not die while a replica was partitioned from it")
 def _lagging_replica(at: Occurrence) -> bool:
     return any(
         old.since in at.table.when("drops", of=replica).recorded
@@ -258,7 +258,7 @@ def _lagging_replica(at: Occurrence) -> bool:
 # ---- disks and restarts ----
 
 
-@_sign("no sync was waiting when the power failed")
+@_sign("no disk sync was in progress when the power failed")
 def _held_sync(at: Occurrence) -> bool:
     return any(fault.held_sync_at_exit(one.host) for one in at.absences if one.how == "down" for fault in at.faults)
 
@@ -277,7 +277,7 @@ def _recovering(at: Occurrence) -> bool:
 # ---- faults that last ----
 
 
-@_sign("no cut lasted until TCP had backed off")
+@_sign("no partition lasted long enough for TCP to back off")
 def _long_partition(at: Occurrence) -> bool:
     return any(
         one.how == "isolated" and min(one.until, at.table.last_time) - one.since >= LONG_PARTITION_NS
@@ -285,7 +285,7 @@ def _long_partition(at: Occurrence) -> bool:
     )
 
 
-@_sign("no fault was held for a whole bound", key="whole-bound")
+@_sign("no fault lasted as long as the failover deadline", key="whole-bound")
 def _whole_deadline(at: Occurrence) -> bool:
     deadline_ns = at.table.run.at_fast_deadlines().convergence_ns
     return any(min(fault.until, at.table.last_time) - fault.since >= deadline_ns for fault in at.faults)
@@ -294,17 +294,17 @@ def _whole_deadline(at: Occurrence) -> bool:
 # ---- names and members ----
 
 
-@_sign("no server moved, or looked up a wrong name")
+@_sign("no server changed its address or made a DNS lookup that a fault affected")
 def _dns_fault(at: Occurrence) -> bool:
     return any(fault.value.moved or any(fault.looked_up.values()) for fault in at.faults)
 
 
-@_sign("no change of members took effect")
+@_sign("no membership change took effect")
 def _member_change(at: Occurrence) -> bool:
     return any(op.value.change in members.changes(at.table).decided for op in at.changes)
 
 
-@_sign("no change of members was requested while another was undecided")
+@_sign("no membership change was requested while another was pending")
 def _overlapping_changes(at: Occurrence) -> bool:
     """An acknowledged change is over, even if the servers have not listed it yet."""
     answered = {op.value.change: op.time for op in at.table.ops("reconfigure") if op.type in ("ok", "fail")}
@@ -315,7 +315,7 @@ def _overlapping_changes(at: Occurrence) -> bool:
     )
 
 
-@_sign("no change of members went to a cut-off leader")
+@_sign("no membership change was sent to an isolated leader")
 def _change_at_deposed(at: Occurrence) -> bool:
     asked = {(op.value.change, op.value.via) for op in at.table.ops("reconfigure")}
     return any(

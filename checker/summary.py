@@ -11,6 +11,7 @@ from onethrone.checker import catalog, dns_outages, failovers, tcp_backoff
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.facts import services, starvation
 from onethrone.checker.facts.table import Table
+from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.impact import describe_causes, fault_impact_of, impact_of, worst_first
 from onethrone.checker.interface import Guarantee
@@ -22,7 +23,6 @@ from onethrone.checker.vacuity import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
-PASSED = "Valid: "
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
 MEASURED = ("durability", "unique-leader")
@@ -68,8 +68,8 @@ class LongestTimes(msgspec.Struct, frozen=True):
         times_s = {
             "Longest time without a leader": self.leaderless_s,
             "Longest time without an acknowledged write": self.without_write_s,
-            "Longest wait of the application's client": self.application_wait_s,
-            "Boot, until the first leader": self.boot_s,
+            "Longest write outage for the application": self.application_wait_s,
+            "Time from startup to the first leader": self.boot_s,
         }
         return " ".join(f"{name}: {format_duration(time_s)}." for name, time_s in times_s.items() if time_s is not None)
 
@@ -94,7 +94,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         why = run.why if isinstance(run.why, dict) else {}
         unreported = {r.name: r.reasons[0] for r in results if not r.checked and r.reasons and not r.stats}
         guarantees = {
-            name: str(why.get(name) or f"{run.system or 'the system'} does not claim it")
+            name: str(why.get(name) or f"not enforced for {run.system or 'this system'}")
             for name, guarantee in catalog.guarantees_of(run.election).items()
             if name in run.unchecked or (guarantee.opt_in and name not in run.enforced_opt_ins)
         }
@@ -113,21 +113,21 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def _by_noun(self) -> dict[str, dict[str, str]]:
-        return {"fault": self.faults, "promise": self.declarable, "scenario": self.scenarios}
+        return {"fault": self.faults, "guarantee": self.declarable, "scenario": self.scenarios}
 
     @property
     def sentence(self) -> str:
         """The names of the faults and promises in one sentence; empty if there are none.
 
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
-        'Not supported here: the fault delay; the promises votes and stored.'
+        'Not supported here: the delay fault; the votes and stored guarantees.'
         """
-        lists = "; ".join(filter(None, (_named("fault", self.faults), _named("promise", self.declarable))))
+        lists = "; ".join(filter(None, (_named("fault", self.faults), _named("guarantee", self.declarable))))
         return lists and f"Not supported here: {lists}."
 
     @property
     def reasons(self) -> list[str]:
-        """A line for each reason, such as "the faults delay and reorder: WHY"."""
+        """A line for each reason, such as "the delay and reorder faults: WHY"."""
         return [
             f"{_named(noun, [name for name in reasons if reasons[name] == why])}: {why}"
             for noun, reasons in self._by_noun.items()
@@ -136,7 +136,9 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def _named(noun: str, names: Collection[str]) -> str:
-    return f"the {noun}{'s' if len(names) > 1 else ''} {join_with_and(list(names))}" if names else ""
+    if not names:
+        return ""
+    return f"the {join_with_and(list(names))} {noun}{'s' if len(names) > 1 else ''}"
 
 
 def stat_labels(guarantee: str) -> Mapping[str, str]:
@@ -158,6 +160,38 @@ class Summary(NamedTuple):
     """What follows the headline, less what pages show themselves: violations, `LongestTimes` and `Untestable`."""
 
 
+class Harm(NamedTuple):
+    """Something bad that happened in a run, but does not fail it."""
+
+    text: str
+    """A sentence, with its period."""
+    code: str = ""
+    """The code of the matching `ViolationType`, if there is one."""
+
+
+def harms(results: Collection[Result], words: Vocabulary, cost: FailoverCost | None, restart_loops: str) -> list[Harm]:
+    """Returns the harm that turns the headline of a passing run into PASSED WITH WARNINGS."""
+    found = []
+    if cost and cost.is_harmed:
+        first, *others = cost.sentences()
+        found += [Harm(first, "lost-write" if cost.lost else ""), *map(Harm, others)]
+    found += unenforced_harms(results, words)
+    if outages := known_limits(results):
+        found.append(Harm(describe_known_limits(results, words), outages[0].code))
+    if restart_loops:
+        found.append(Harm(f"{restart_loops}."))
+    return found
+
+
+def unenforced_harms(results: Collection[Result], words: Vocabulary) -> list[Harm]:
+    """Returns the worst impact of each guarantee that was violated but is not enforced, worst first."""
+    ranked = []
+    for result in unenforced_violations({result.name: result for result in results}):
+        rank, code = min((catalog.impact_rank(result.name, one.code), one.code) for one in result.violations)
+        ranked.append((rank, Harm(fault_impact_of(result.violations, list(results), words)[0], code)))
+    return [harm for _, harm in sorted(ranked)]
+
+
 def summarize(
     valid: Valid,
     results: Mapping[str, Result],
@@ -165,6 +199,7 @@ def summarize(
     reasons: Sequence[Reason],
     table: Table,
     limits: Sequence[Violation] = (),
+    cost: FailoverCost | None = None,
 ) -> Summary:
     """Puts the verdict into sentences.
 
@@ -175,31 +210,35 @@ def summarize(
         reasons: Why the verdict is unknown; not empty if it is.
         table: The run's table.
         limits: The overlaps that no lease could have prevented.
+        cost: For a primary, the writes that it lost and the time with two primaries.
     """
     run, words = table.run, table.run.words
     summaries = _summaries(valid, results, words, limits)
     unenforced, outages = unenforced_violations(results), known_limits(results.values())
-    if valid is False:
-        head = _summarize_failed(list(results.values()), words)
-    elif valid == "unknown":
-        head = _one_part(_describe_inconclusive(reasons, results, words))
+    if valid is True:
+        head = _summarize_passed(table, results, _describe_held(summaries), cost)
     else:
-        head = _summarize_passed(table, results, _describe_held(summaries))
-    if loops := services.describe_loops(table.end):
-        head = _with_loops(head, valid, loops)
-    if valid is not True and run.faults_known:
-        head = head._replace(text=f"{head.text} Under test: {run.cluster_under_test}.")
+        if valid is False:
+            head = _summarize_failed(list(results.values()), words)
+        else:
+            head = _one_part(_describe_inconclusive(reasons, results, words))
+        if loops := services.describe_loops(table.end):
+            head = extend_headline(head, f"Also, {loops}.")
+        if cost:
+            head = extend_headline(head, cost.describe([one.code for one in worst_first(results.values())]))
+        if run.faults_known:
+            head = head._replace(text=f"{head.text} System under test: {run.cluster_under_test}.")
     longest = LongestTimes.of(results.values()).sentence
     remarks = [guarantee.remark(summary) for guarantee, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts += [_describe_own(results), _describe_idle(table), _describe_kept(kept_unsynced(table))]
     parts += [describe_untested(results.values()), untestable.sentence]
     if unenforced:
-        parts.append(f"Also, {_describe_unenforced(unenforced)}: {unenforced[0].violations[0].message}.")
+        parts.append(_describe_unenforced(unenforced))
     if names := dns_outages.listed(results.values()):
         head = _with_dns_outages(head, valid, names)
     if outages and valid is not True:
-        head = append_sentences(head, f"Also, {describe_known_limits(results.values(), words)}.")
+        head = append_sentences(head, describe_known_limits(results.values(), words))
     details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
     return append_sentences(head, *parts)._replace(details=details)
 
@@ -211,13 +250,14 @@ def known_limits(results: Collection[Result]) -> list[Violation]:
 
 
 def describe_known_limits(results: Collection[Result], words: Vocabulary) -> str:
-    """Returns a clause on the longest outage that a known limit covers; or nothing."""
+    """Returns a sentence on the longest outage that a known limit covers; or nothing."""
     if not (outages := known_limits(results)):
         return ""
     worst, result = outages[0], next(result for result in results if result.name == outages[0].guarantee)
     impact = catalog.violation_types()[worst.code].impact(Phrases([worst], result, words))
-    more = f" (and {plural(len(outages) - 1, 'more outage')})" if len(outages) > 1 else ""
-    return f"a known limit: {impact[0].lower()}{impact[1:]}{more}"
+    if len(outages) > 1:
+        return f"{impact} (a known limit; the longest of {len(outages)} outages)."
+    return f"{impact} (a known limit)."
 
 
 def describe_untested(results: Collection[Result]) -> str:
@@ -228,9 +268,9 @@ def describe_untested(results: Collection[Result]) -> str:
 
 def _describe_idle(table: Table) -> str:
     idle = [fault.f for fault in table.faults if fault.started and fault.had_no_effect]
-    return (
-        f"{plural(len(idle), 'fault')} met nothing, and did not count: {', '.join(sorted(set(idle)))}." if idle else ""
-    )
+    if not idle:
+        return ""
+    return f"{plural(len(idle), 'fault')} had no effect and did not count: {', '.join(sorted(set(idle)))}."
 
 
 def kept_unsynced(table: Table) -> dict[str, str]:
@@ -248,18 +288,11 @@ def _describe_kept(kept: Mapping[str, str]) -> str:
     if not kept:
         return ""
     name, why = next(iter(kept.items()))
-    more = f", or in {len(kept) - 1} more" if len(kept) > 1 else ""
-    return f"A power cut may have kept unsynced data, so its loss was not tested in {name} ({why}){more}."
-
-
-def _with_loops(head: Summary, valid: Valid, loops: str) -> Summary:
-    """Services in a restart loop qualify any verdict."""
-    headline = f"{head.headline.removesuffix('.')}. Also, {loops}."
-    if valid is True and head.headline.startswith(PASSED):
-        headline = f"Valid, but {loops}. Otherwise, {head.headline.removeprefix(PASSED)}"
-    elif valid is True:
-        headline = headline.removesuffix(".")
-    return Summary(head.text.replace(head.headline, headline, 1), headline, head.details)
+    more = f" or in {plural(len(kept) - 1, 'other file')}" if len(kept) > 1 else ""
+    return (
+        f"Loss of unsynced data was not tested in {name} ({why}){more}, "
+        "because the data may have survived the simulated power cut."
+    )
 
 
 def _with_dns_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
@@ -291,57 +324,74 @@ def _describe_inconclusive(reasons: Sequence[Reason], results: Mapping[str, Resu
     if reasons[0] == FAULTS_UNKNOWN:
         return _describe_import(results["unique-leader"], words)
     more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
-    return f"Unknown: {reasons[0].message}{more}."
+    return f"INCONCLUSIVE: {reasons[0].message}{more}."
 
 
 def _describe_import(result: Result, words: Vocabulary) -> str:
     """The unknown verdict of a history without known faults.  `result` is that of `unique-leader`."""
     epochs = result.stats.get("epochs", 0)
     if not (result.checked and epochs):
-        finding = f"no {words.leader} in the logs has a verifiable {words.epoch}, so nothing was judged"
+        finding = f"no {words.leader} in the logs has a verifiable {words.epoch}, so nothing could be checked"
     elif result.valid is True:
         finding = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
     else:
-        finding = f"it is unclear whether each {words.epoch} had one {words.leader}"
-    return f"Unknown: {finding}. Logs do not say which faults were active, so they never prove a cluster valid."
+        finding = f"it is unclear whether each {words.epoch} had only one {words.leader}"
+    return f"INCONCLUSIVE: {finding}. Imported logs can never pass, because they do not show which faults were active."
 
 
-def _summarize_passed(table: Table, results: Mapping[str, Result], held: Sequence[str]) -> Summary:
-    """The headline has the subject, its failovers, and whatever qualifies the verdict."""
+def _summarize_passed(
+    table: Table, results: Mapping[str, Result], held: Sequence[str], cost: FailoverCost | None
+) -> Summary:
+    """The headline reports any harm. Without harm, it names the cluster and counts its failovers."""
     run, fault_types = table.run, [fault.f for fault in effective_faults(table)]
-    unenforced, count = unenforced_violations(results), failovers.count(run, results)
-    tested = f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
-    outcome = f"{run.cluster_under_test} broke no {'claimed ' if unenforced else ''}promise{tested}"
-    outcome += f"; {_describe_unenforced(unenforced)}" if unenforced else ""
+    count = failovers.count(run, results)
     faults = f"{plural(len(fault_types), 'verified fault')} of {plural(len(set(fault_types)), 'type')}"
-    headline = f"Valid: {outcome}"
-    details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}."
+    details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no enforced guarantee was violated'}."
+    warnings = harms(results.values(), run.words, cost, services.describe_loops(table.end))
+    if not warnings:
+        headline = passed_headline(run.cluster_under_test, count)
+        return extend_headline(Summary(f"{headline}. {details}", headline, details), cost.describe() if cost else "")
+    details = f"Otherwise, {run.cluster_under_test} had no violations{_in_failovers(count)}. {details}"
+    if cost and not cost.is_harmed:
+        details = f"{details} {cost.describe()}".strip()
     if outages := known_limits(results.values()):
-        headline = f"Valid, but for {describe_known_limits(results.values(), run.words)}. Otherwise, {outcome}"
         details = f"At {seconds(outages[0].time)} s: {outages[0].message}. {details}"
-    return Summary(f"{headline}. {details}", headline, details)
+    headline = f"PASSED WITH WARNINGS: {' '.join(harm.text for harm in warnings)}"
+    return Summary(f"{headline} {details}", headline, details)
+
+
+def passed_headline(cluster: str, failover_count: int) -> str:
+    """Returns the headline of a run that passed without warnings, without a period."""
+    return f"PASSED: {cluster} had no violations{_in_failovers(failover_count)}"
+
+
+def _in_failovers(count: int) -> str:
+    return f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
 
 
 def _describe_unenforced(unenforced: Sequence[Result]) -> str:
-    return f"{join_with_and([result.name for result in unenforced])} broke (not claimed by the system)"
+    names, example = ", ".join(result.name for result in unenforced), unenforced[0].violations[0]
+    return f"Violated but not enforced: {names}. At {seconds(example.time)} s: {example.message}."
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:
     """Returns a sentence on `Changes.counts`, so that a run of refusals does not pass for a test; or nothing.
 
     >>> describe_changes({"decided": 2, "failed": 1, "undecided": 0})
-    'Changes of membership: 2 took effect, 1 failed.'
+    'Membership changes: 2 took effect, 1 failed.'
     """
-    words = {"decided": "took effect", "failed": "failed", "undecided": "stayed undecided"}
+    words = {"decided": "took effect", "failed": "failed", "undecided": "still pending"}
     parts = [f"{count} {words[outcome]}" for outcome, count in counts.items() if count or outcome == "decided"]
-    return f"Changes of membership: {', '.join(parts)}." if parts else ""
+    return f"Membership changes: {', '.join(parts)}." if parts else ""
 
 
 def describe_snapshots(installed: int, low_thresholds: Mapping[str, int]) -> str:
     """Returns sentences on the thresholds that a run lowered, and the snapshots that it saw; or nothing."""
     values = ", ".join(f"{name} = {value}" for name, value in low_thresholds.items())
     count = f"Followers installed {plural(installed, 'snapshot')}." if installed else ""
-    return f"Thresholds were lowered: {values}. {count or 'No follower reported a snapshot.'}" if values else count
+    return (
+        f"Lowered thresholds: {values}. {count or 'No follower reported installing a snapshot.'}" if values else count
+    )
 
 
 def unenforced_violations(results: Mapping[str, Result]) -> list[Result]:
@@ -383,7 +433,7 @@ def _summaries(
 def _describe_own(results: Mapping[str, Result]) -> str:
     """A sentence on custom promises that held; or nothing."""
     held = [name for name, result in results.items() if name not in catalog.guarantees() and result.status == "passed"]
-    return f"Your promise{'s' if len(held) > 1 else ''} {join_with_and(held)} held." if held else ""
+    return f"Your guarantee{'s' if len(held) > 1 else ''} {join_with_and(held)} held." if held else ""
 
 
 def describe_fault_impact(impact: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:
@@ -391,7 +441,7 @@ def describe_fault_impact(impact: Sequence[Violation], results: Sequence[Result]
     if not impact:
         return ""
     sentences = " ".join(fault_impact_of(impact, results, words))
-    return f"Damage from {describe_causes(impact)}, not held against the system: {sentences}"
+    return f"Impact of {describe_causes(impact)} (not counted as a violation): {sentences}"
 
 
 def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:
@@ -399,11 +449,11 @@ def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:
     impact, violations = [impact.text for impact in impact_of(results, words)], worst_first(results)
     in_headline = 2 if len(" ".join(impact[:2]).split()) < HEADLINE_WORDS_MAX else 1
     guarantees = ", ".join(dict.fromkeys(violation.guarantee for violation in violations))
-    worst = f"{'The worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
+    worst = f"{'Worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
     is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # by the damage of custom promises
-    violated = "" if is_named else f" Broken: {guarantees}."
-    text = f"Invalid: {' '.join(impact)}{violated} {worst}: {violations[0].message}."
-    return Summary(text, f"Invalid: {' '.join(impact[:in_headline])}", "")
+    violated = "" if is_named else f" Violated: {guarantees}."
+    text = f"FAILED: {' '.join(impact)}{violated} {worst}: {violations[0].message}."
+    return Summary(text, f"FAILED: {' '.join(impact[:in_headline])}", "")
 
 
 def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:
@@ -411,7 +461,7 @@ def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:
     sentences = [*table.run.assumptions, *starvation.notes(table), *tcp_backoff.notes(table.faults)]
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:
-            sentences.append(f"{plural(count, 'op')} with f {f!r}, which the checkers ignore")
+            sentences.append(f"ignored {plural(count, 'op')} with the unknown f {f!r}")
     return sentences
 
 
@@ -419,7 +469,7 @@ def name_systems(violation: Violation, systems: Mapping[str, str]) -> str:
     """Returns the violation's message, followed by the system of each of its servers if the ensemble mixes systems.
 
     >>> name_systems(Violation("votes", "n2 forgot its vote", [], ["n2"], [], 0), {"n1": "etcd", "n2": "ZooKeeper"})
-    'n2 forgot its vote; involved: n2 (ZooKeeper)'
+    'n2 forgot its vote; servers involved: n2 (ZooKeeper)'
     """
     servers = [f"{host} ({systems[host]})" for host in violation.servers if systems.get(host, host) != host]
-    return f"{violation.message}; involved: {join_with_and(servers)}" if servers else violation.message
+    return f"{violation.message}; servers involved: {join_with_and(servers)}" if servers else violation.message

@@ -30,6 +30,6 @@ def _note(stop: Op) -> Iterator[str]:
                 longest_ms[port] = max(remaining_ms, longest_ms.get(port, 0))
     if waits := [f"{longest_ms[port] / 1000:.1f} s on port {port}" for port in sorted(longest_ms)[:PORTS_MAX]]:
         yield (
-            f"when {stop.f} {stop.value.fault} ended, TCP had backed off: its next retries were up to "
-            f"{', '.join(waits).replace(' s on', ' s away on', 1)}"
+            f"when {stop.f} {stop.value.fault} ended, TCP had backed off, "
+            f"which delayed its next retry by up to {', '.join(waits)}"
         )

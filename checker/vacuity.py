@@ -17,12 +17,14 @@ from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.checker.results import Reason, Result, seconds
 
-NOTHING_CHECKED = Reason("nothing-checked", "no promise is judged")
-FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
+NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
+FAULTS_UNKNOWN = Reason(
+    "faults-unknown", "imported logs can never pass, because they do not show which faults were active"
+)
 MEMBERSHIP_FAULT_TYPES = ("add-member", "remove-member", "replace-member")
 """The faults that ask for a change.  One that is refused at once has no `reconfigure` to show that."""
-NO_CHANGE = Reason("no-change", "changes of membership were asked for, and none took effect")
-NO_FAULT = Reason("no-fault", "no fault was verified")
+NO_CHANGE = Reason("no-change", "membership changes were requested, but none took effect")
+NO_FAULT = Reason("no-fault", "no fault was confirmed to have taken effect")
 
 
 def effective_faults(table: Table) -> list[Fault]:
@@ -35,7 +37,10 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     if not table.run.faults_known:
         yield FAULTS_UNKNOWN
     if table.end is None:
-        yield Reason("cut-off", "the history was cut off: it has no end op; the promises were checked up to the cut")
+        yield Reason(
+            "cut-off",
+            "the history is truncated (it has no end op), so the guarantees were checked only up to that point",
+        )
     elif not table.end.complete:
         yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
     yield from (uncertainty.reason for uncertainty in uncertainties.defects(table))
@@ -57,21 +62,23 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
 def _of_servers(table: Table) -> Iterator[Reason]:
     groups = table.groups.values()
     if not any(op.value.established for group in groups for op in group.ops("state")):
-        yield Reason("no-leader-ever", "no leader was ever established")
+        yield Reason("no-leader-ever", "no leader was ever elected")
     if any(map(_was_always_starved, groups)):
-        yield Reason("starved", "every host was starved of CPU time for as long as its server took part")
+        yield Reason("starved", "every host was short of CPU time for as long as its server was running")
     if table.run.must_recover and "convergence" in table.run.unchecked:
         for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
             if any(account.led(group).first_from(since) == FOREVER for group in groups):
-                yield Reason("no-recovery", "nobody led in full recovery, and no bound says how long that may take")
+                yield Reason(
+                    "no-recovery", "there was no leader after all faults were healed, and no failover deadline is set"
+                )
 
 
 def _of_candidates(table: Table) -> Iterator[Reason]:
     if not table.ops("act"):
-        yield Reason("no-leader-ever", "no candidate ever acted")
+        yield Reason("no-leader-ever", "no candidate ever worked as leader")
     lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
     if lengths_ns and max(lengths_ns) < lease.duration_ns:
-        lengths = f"of {lease.duration_s:g} s; the longest took {seconds(max(lengths_ns))} s"
+        lengths = f"({lease.duration_s:g} s); the longest fault lasted {seconds(max(lengths_ns))} s"
         yield Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}")
     if table.ops("act") and not has_moved(table):
         yield Reason("lead-never-moved", NEVER_MOVED)
@@ -98,19 +105,21 @@ def _of_faults(table: Table) -> Iterator[Reason]:
     elif not effective and not changes.decided:
         is_verified = any(fault.started for fault in table.faults)
         yield (
-            Reason("no-fault", "no fault met a single packet, sync or lookup, so none tested anything")
+            Reason("no-fault", "the faults had no effect: they did not affect any packet, disk sync or DNS lookup")
             if is_verified
             else NO_FAULT
         )
     elif effective and all(fault.value.isolates_clients for fault in effective) and table.run.lease is None:
         has_writers = clients.of_class(table, "write") or clients.of_class(table, "conditional")
         if not has_writers and not any(is_custom(op) and op.type == "ok" for op in table.record.clients):
-            yield Reason("no-fault", "the faults only cut clients off, and no client ran, so they tested nothing")
+            yield Reason(
+                "no-fault", "the faults only isolated clients, but no client was running, so nothing was tested"
+            )
 
 
 def _of_workload(table: Table) -> Iterator[Reason]:
     """A client that is simply broken must not make the promises about its operations hold."""
     if table.run.workload and not any(op.type == "ok" and is_custom(op) for op in table.record.clients):
         error = next((op.error for op in table.record.clients if op.error and is_custom(op)), None)
-        why = f"; the first error: {error[:200]!r}" if error else ""
-        yield Reason("workload-failed", f"no operation of your workload succeeded{why}")
+        why = f"; first error: {error[:200]!r}" if error else ""
+        yield Reason("workload-failed", f"none of your workload's operations succeeded{why}")

@@ -173,7 +173,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def dns_text(self) -> str:
         """Sentences on the names that were wrong at the worst violation, and on `dns_outages`; or nothing."""
         causes = next((dns.describe(violation.faults) for violation in self.worst_first), "")
-        return " ".join(filter(None, [causes and f"Meanwhile, {causes}.", dns_outages.describe(self.dns_outages)]))
+        return " ".join(
+            filter(None, [causes and f"At the same time, {causes}.", dns_outages.describe(self.dns_outages)])
+        )
 
     @property
     def unconfirmed(self) -> list[Violation]:
@@ -192,7 +194,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
         dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
-        return " ".join(filter(None, [limit and f"Also, {limit}.", dns_text, untested, speed, snapshots]))
+        return " ".join(filter(None, [limit, dns_text, untested, speed, snapshots]))
 
     @property
     def worst_first(self) -> list[Violation]:
@@ -355,7 +357,7 @@ def _check(guarantee: Guarantee, table: Table) -> Result:
     run = table.run
     means_nothing = guarantee.category == "liveness" and guarantee.name in run.unchecked and not run.standing_leader
     if run.replication and guarantee.needs_election and guarantee.name in run.unchecked:
-        return not_reported(guarantee.name, "a primary and its replicas do not vote")
+        return not_reported(guarantee.name, "not applicable, because a primary and its replicas do not vote")
     if means_nothing or (guarantee.needs_faults and not run.faults_known):
         return Result(guarantee.name, True, checked=False)
     return guarantee.check(table)
@@ -418,9 +420,11 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
             errors.add(op)
     for violation in verdict.violations:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
-    head = summary.summarize(verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.limits)
+    head = summary.summarize(
+        verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.limits, verdict.failover_cost
+    )
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
-        summary.extend_headline(head, verdict.cost_text),
+        head,
         fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_impact_text,

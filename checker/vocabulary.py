@@ -22,14 +22,14 @@ Word = Annotated[str, msgspec.Meta(pattern=r"^\w[\w -]{0,59}\Z")]
 
 @synonyms.with_terms
 class Vocabulary(msgspec.Struct, frozen=True):
-    """What a system calls the parts of an election.  The defaults are ZooKeeper's.
+    """The terms that a system uses for the parts of an election. The defaults are ZooKeeper's.
 
     Attributes:
-        epoch: The number that grows with each election, such as "term".
-        leader: The server that wins it, such as "primary".
-        follower: A server that follows the winner, such as "secondary".
-        looking: The state of a server that has no leader.  It follows "is".
-        group: In a system with many leaders, what each of them leads, such as "stream".
+        epoch: The number that increases with each election, such as "term".
+        leader: The server that wins an election, such as "primary".
+        follower: A server that follows the leader, such as "secondary".
+        looking: The state of a server that has no leader, worded to follow "n1 is".
+        group: What each leader leads in a system with several leaders, such as "stream".
     """
 
     epoch: Word = "epoch"
@@ -43,16 +43,16 @@ class Vocabulary(msgspec.Struct, frozen=True):
     def of(
         cls, *, epoch: str = "epoch", leader: str = "leader", follower: str = "follower", group: str = "group"
     ) -> Vocabulary:
-        """Make the vocabulary of a system that does not have ZooKeeper's states.
+        """Create the vocabulary for a system that does not use ZooKeeper's state names.
 
         Args:
-            epoch: Its word for an epoch.
-            leader: Its word for a leader.
-            follower: Its word for a follower.
-            group: Its word for a group with a leader of its own.
+            epoch: The system's word for an epoch.
+            leader: The system's word for a leader.
+            follower: The system's word for a follower.
+            group: The system's word for a group that has its own leader.
 
         Returns:
-            These words.  A server without a leader is "looking for" one.
+            The vocabulary. A server without a leader is described as "looking for a leader", in the system's word.
         """
         return cls(epoch, leader, follower, f"looking for a {leader}", group)
 
@@ -67,35 +67,35 @@ class Vocabulary(msgspec.Struct, frozen=True):
         return f"{self.leader[:-1]}ies" if self.leader.endswith("ry") else f"{self.leader}s"
 
     def fill(self, text: str) -> str:
-        """Put these words into a text.
+        """Replace the placeholders in a text with the system's words.
 
         Args:
-            text: It may contain `{leader}` and `{epoch}`.
+            text: A text that may contain `{leader}` and `{epoch}`.
 
         Returns:
-            The text with the system's words in their place.
+            The text with the placeholders replaced.
         """
         return text.format(leader=self.leader, epoch=self.epoch)
 
     def durable_epoch(self, kind: str) -> str:
-        """Name an epoch that a server keeps on its disk.
+        """Return the system's name for an epoch that a server persists.
 
         Args:
             kind: "accepted" or "current".
 
         Returns:
-            The words for it.  Raft has only one such epoch, its term.
+            The name, such as "accepted epoch". Raft persists only its term, so both kinds are called "term".
         """
         return f"{kind} {self.epoch}" if self.zab else self.epoch
 
     def role(self, name: str | None) -> str:
-        """Name a role.
+        """Return the system's name for a role.
 
         Args:
-            name: A role of the history, such as "LEADING".
+            name: A role as recorded in the history, such as "LEADING".
 
         Returns:
-            Words that follow "is".  Any other name stays as it is.
+            A phrase that can follow "n1 is". An unknown role is returned unchanged.
         """
         if self.zab:
             return str(name)

@@ -91,7 +91,8 @@ class Wait(NamedTuple):
     def describe_deadline(self) -> str:
         """Describes the bound and the excused time, for a message."""
         allowance_ns = self.until - self.since - self.counted.length_ns
-        return f"bound {seconds(self.deadline_ns)} s" + (f"; {seconds(allowance_ns)} s excused" if allowance_ns else "")
+        deadline = f"deadline {seconds(self.deadline_ns)} s"
+        return f"{deadline}, not counting {seconds(allowance_ns)} s of that time" if allowance_ns else deadline
 
 
 class Measurement(NamedTuple):
@@ -118,7 +119,7 @@ class Measurement(NamedTuple):
             Reason(
                 uncertainty.code,
                 f"{', '.join(sorted(wait.duty.hosts))} {predicate} for {seconds(wait.counted.length_ns)} s starting at "
-                f"{seconds(wait.since)} s (bound {seconds(wait.deadline_ns)} s), but {uncertainty.message}",
+                f"{seconds(wait.since)} s (deadline {seconds(wait.deadline_ns)} s), but {uncertainty.message}",
                 uncertainty.servers or tuple(sorted(wait.duty.hosts)),
             )
             for wait, uncertainty in self.unclear
@@ -236,36 +237,40 @@ def _uncertainty_reason(table: Table, wait: Wait, own: Sequence[Uncertainty]) ->
     ]
     uncertainties = [uncertainty.reason for uncertainty in near if uncertainty.concerns(["wait"], hosts)]
     if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
-        message = f"{', '.join(crashed)} had stopped, and no verified fault explains that"
+        message = f"{', '.join(crashed)} had stopped without a verified fault to explain it"
         uncertainties.insert(0, Reason("crashed", message, tuple(crashed)))
     if unverified := ", ".join(_unverified(table, *span)):
-        uncertainties.append(
-            Reason("uncertain", f"a fault may have been active that was never verified ({unverified})")
-        )
+        uncertainties.append(Reason("uncertain", f"an unverified fault may have been active ({unverified})"))
     if busy_machine := _lack_of_cpu(table, wait):
         uncertainties.append(busy_machine)
     if table.when("changing", "joining").may.overlapping(*span):
-        uncertainties.append(Reason("uncertain", "a change of members was undecided then"))
+        uncertainties.append(Reason("uncertain", "a membership change was pending at the time"))
     if looping := [fact.host for fact, away in table.rows("absent") if len(away.may.overlapping(*span)) > 1]:
-        uncertainties.append(Reason("crashed", f"{', '.join(looping)} kept exiting then", tuple(looping)))
+        uncertainties.append(Reason("crashed", f"{', '.join(looping)} kept exiting during that time", tuple(looping)))
     if table.run.known_limits is None and table.when("degraded", "clock", "disk").may.overlapping(*span):
-        uncertainties.append(Reason("uncertain", "this history is too old to say whether its faults were large enough"))
+        uncertainties.append(Reason("uncertain", "this history is too old to record how severe its faults were"))
     pending_ns = table.when("unanswered", "failing").may.within(*span).length_ns
     if not uncertainties and all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= wait.until):
-        uncertainties.append(Reason("uncertain", "the hosts were slow to verify a fault"))
-    return uncertainties[0] if uncertainties else Reason("clock-error", "the hosts' clocks are too uncertain to tell")
+        uncertainties.append(Reason("uncertain", "the hosts were slow to confirm that a fault had taken effect"))
+    return (
+        uncertainties[0]
+        if uncertainties
+        else Reason("clock-error", "the hosts' timestamps are too imprecise to be sure")
+    )
 
 
 def _lack_of_cpu(table: Table, wait: Wait) -> Reason | None:
     """Returns a reason if a busy machine may be why this wait exceeded its bound."""
-    advice = "run it again on a less busy machine, or with fewer servers or longer timeouts"
+    advice = "repeat the run on a less busy machine, or with fewer servers or longer timeouts"
     delay = _cpu_delay(table, wait)
     # If it explains less than half of the excess, another uncertainty is the better explanation.
     if delay.lost_ns and 2 * delay.explained_ns(wait.deadline_ns) >= wait.counted.length_ns - wait.deadline_ns:
         problem = f"{join_with_and(delay.hosts)} waited for a CPU for up to {seconds(delay.lost_ns)} s of that time"
         return Reason("starved", f"{problem}; {advice}", tuple(delay.hosts))
     if starved := [host for host in table.hosts("starved", wait.since, wait.until) if host in wait.duty.hosts]:
-        return Reason("starved", f"{', '.join(starved)} ran short of CPU time then; {advice}", tuple(starved))
+        return Reason(
+            "starved", f"{', '.join(starved)} ran short of CPU time during that period; {advice}", tuple(starved)
+        )
     return None
 
 

@@ -175,7 +175,7 @@ class ConvergenceWatch(Watch):
 
     def describe_deadline(self) -> str:
         """The verdict has the details."""
-        return "the cluster has not converged in time"
+        return "the cluster did not recover in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
         more_ns = PAST_DEADLINE * application.deadline_ns(run) if self._live.application_write else 0

@@ -37,7 +37,7 @@ def of_a_leader(table: Table, majority: Majority, since: int, until: int) -> Ite
     roles = {fact: extent.may for fact, extent in table.rows("leads", "follows") if extent.may.touches(since, until)}
     for op in _statuses(table, majority.hosts, since, until):
         if op.value["role"] in ("LEADING", "FOLLOWING") and not _was_reported(table, roles, op):
-            proof = f"{op.process}'s status disagrees (op {op.index})"
+            proof = f"{op.process}'s status response contradicts its log (op {op.index})"
             yield Uncertainty(_reason(table, str(op.process), proof, until), ("wait",), op.earliest, op.latest + 1)
     for invoke, ok in (attempt for attempt in writes.attempts(table, since, until) if attempt.is_ok):
         if ok is not None and ok.time <= until and ok.server in majority.hosts:
@@ -60,7 +60,8 @@ def _strangers(table: Table, majority: Majority, roles: Roles, since: int, until
             is_lasting = min(end, until) - start > table.run.convergence_ns // 4
             if start > since and is_lasting and start not in table.when("leads", of=majority.hosts).may:
                 message = (
-                    f"{follows.host} seems to follow a {table.run.words.leader} that is no member; check the members"
+                    f"{follows.host} seems to follow a {table.run.words.leader} that is not a member of the cluster; "
+                    "check the member list"
                 )
                 yield Uncertainty(Reason("contradicted", message, (follows.host,)), ("wait",), start, end)
 
@@ -69,7 +70,7 @@ def of_stepping_down(table: Table, host: str, since: int, until: int) -> Iterato
     """Yields the witnesses that a leader had stepped down within a span.  Without a quorum, it cannot come back."""
     for op in _statuses(table, frozenset([host]), since, until) if table.run.complete_reports is False else ():
         if op.value["role"] != "LEADING":
-            reason = _reason(table, host, f"{host}'s status disagrees (op {op.index})", until)
+            reason = _reason(table, host, f"{host}'s status response contradicts its log (op {op.index})", until)
             yield Uncertainty(reason, ("wait",), op.earliest, until, frozenset([host]))
 
 
@@ -108,7 +109,7 @@ def _followers(table: Table, majority: Majority, roles: Roles, since: int, until
         for named_at, named_until in roles[follows].overlapping(since, until) if agreed else ():
             for start, end in agreed.within(named_at, min(named_until, _objects_at(table, follows, named_at))):
                 if end - start >= table.run.detection_ns and (report := table.report_at(follows.host, end - 1)):
-                    proof = f"{follows.host} names {follows.peer} as its {table.run.words.leader} (op {report.index})"
+                    proof = f"{follows.host} reports {follows.peer} as its {table.run.words.leader} (op {report.index})"
                     yield Uncertainty(_reason(table, follows.peer, proof, until), ("wait",), start, end)
 
 
@@ -154,5 +155,5 @@ def _reason(table: Table, host: str, proof: str, until: int) -> Reason:
     advice = table.run.reports_from or "how its log is parsed"
     faults = dns.causes(table, table.run.ensemble, 0, until)
     if stale := [one for one in faults if one["lookups"].get("answer") in ("stale", dns.CACHED)]:
-        advice += f", and whether it took one server for another after {stale[0]['f']} {stale[0]['fault']}"
+        advice += f", and whether one server was mistaken for another after {stale[0]['f']} {stale[0]['fault']}"
     return Reason("contradicted", f"{proof}; check {advice}", (host,))

@@ -78,8 +78,8 @@ class Phrases(NamedTuple):
 
     @property
     def in_one_epoch(self) -> str:
-        """For what happened twice in an epoch, after a space: " in term 3", or " within one term"."""
-        return self.in_epochs if len(self._epochs) == 1 else f" within one {self.words.epoch}"
+        """For what happened twice in an epoch, after a space: " in term 3", or " in the same term"."""
+        return self.in_epochs if len(self._epochs) == 1 else f" in the same {self.words.epoch}"
 
     @property
     def _epochs(self) -> list[int]:

@@ -46,7 +46,7 @@ def describe_unexpected(error: BaseException) -> str:
     """
     if str(error):
         return masked(f"{type(error).__name__}: {error}")
-    message = "a deadline passed" if isinstance(error, TimeoutError) else "it gives no reason"
+    message = "timed out" if isinstance(error, TimeoutError) else "no message"
     traceback = error.__traceback__
     while traceback is not None and traceback.tb_next is not None:
         traceback = traceback.tb_next
@@ -145,10 +145,10 @@ class _Error(Exception):
 
 
 class UsageError(_Error):
-    """Bad input: a file, a key, an option, or a machine that lacks something.  The command exits with 254.
+    """Bad input, such as an invalid file, key or option, or a missing tool. The command exits with 254.
 
     Args:
-        message: What is wrong, one problem a line.
+        message: What is wrong, with one problem per line.
         where: The file, line, key or option that is wrong.
         remedy: What the user should do about it.
     """
@@ -160,7 +160,7 @@ class UsageError(_Error):
 
     @property
     def text(self) -> Message:
-        """The whole error with its options as fields, to quote it in another."""
+        """The whole error as a `Message`, for including it in another error."""
         problem = joined(": ", [self.texts["where"], self.texts["message"]])
         return joined("\n  ", [problem, self.texts["remedy"]])
 
@@ -187,7 +187,7 @@ class UnusableHosts(UsageError):
 
 
 class HarnessError(_Error):
-    """The harness itself failed, which says nothing about the system under test.  The command exits with 255.
+    """Onethrone itself failed, which says nothing about the system under test. The command exits with 255.
 
     Args:
         message: What failed.
@@ -207,11 +207,11 @@ class HarnessError(_Error):
 
 
 class WaitTimeout(TimeoutError):
-    """A live cluster did not get into the state that you waited for.  The message says what it was doing instead."""
+    """A live cluster did not reach the expected state in time. The message describes its actual state."""
 
 
 class HostError(HarnessError):
-    """A request to one host failed.
+    """A request to a host failed.
 
     Args:
         host: The name of the host.
@@ -240,7 +240,7 @@ class HostError(HarnessError):
 
     @property
     def problem(self) -> str:
-        """The error without its remedy: the host, the message, and what is known of the command."""
+        """The error without its remedy: the host, the message, and any details of the failed command."""
         lines = [f"{self.host}: {self.message}"]
         if self.command:
             lines.append(f"command: {self.command}")
@@ -252,12 +252,12 @@ class HostError(HarnessError):
 
 
 class ConnectionLost(HostError):
-    """The connection to the host failed or broke.  The last command may or may not have run."""
+    """The connection to the host failed or broke. The last command may or may not have run."""
 
 
 class DeadlinePassed(HostError):
-    """The host did not respond in time.  The command may have run, and may still be running."""
+    """The host did not respond in time. The command may have run, and may still be running."""
 
 
 class ConnectionRefused(HostError):
-    """The host was reached, but nothing listens at the requested address."""
+    """The host was reached, but nothing is listening at the requested address."""

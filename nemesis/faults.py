@@ -92,21 +92,21 @@ def register(fault_type: FaultType) -> None:
 def _registration_problems(fault_type: FaultType) -> Iterator[str]:
     """What clashes with other kinds, and why a storm would draw invalid faults of this one."""
     if fault_type.name in FAULT_TYPES:
-        yield f"the name {fault_type.name!r} is taken"
+        yield f"a fault type named {fault_type.name!r} is already registered"
     for backend in fault_type.backends:
         if BACKENDS.get(backend.name, backend) != backend:
-            yield f"another back end is called {backend.name!r}"
+            yield f"a different backend is already named {backend.name!r}"
         if not (backend.test or backend in vars(backends).values()):
-            yield f"its back end {backend.name!r} has no `test`"
+            yield f"its backend {backend.name!r} has no `test`"
     rng = random.Random(0)
     for template in fault_type.templates:
         if template.type != fault_type.name:
-            yield f"one of its templates is of the kind {template.type!r}"
+            yield f"one of its templates has a different fault type, {template.type!r}"
         aim = template.targets or ("leader" if template in fault_type.permanent else "")
         fault = Fault(
             "f1", fault_type.name, 1.0, 1.0, aim, template.shape, fault_type.pick_params(rng, template.variant)
         )
-        yield from (f"it draws an invalid fault: {error}" for error in _mistakes(fault, fault_type))
+        yield from (f"it generates an invalid fault: {error}" for error in _mistakes(fault, fault_type))
 
 
 def fault_types_in(module: ModuleType) -> list[FaultType]:
@@ -135,7 +135,9 @@ def check_actions() -> None:
 
     for fault_type in FAULT_TYPES.values():
         if "by" not in fault_type.request and (do := fault_type.request["do"]) not in ACTIONS:
-            raise DeclarationError(f"{fault_type.name}: no action does {do!r}; there are: {', '.join(ACTIONS)}")
+            raise DeclarationError(
+                f"{fault_type.name}: no injector action handles {do!r}; available actions: {', '.join(ACTIONS)}"
+            )
 
 
 def fault_type_noun(name: str) -> str:
@@ -177,7 +179,7 @@ def fault_type_hint(word: str) -> str:
     (' (did you mean kill?)', ' (did you mean stop?)', True)
     """
     if word == "disk-lying":
-        return " (it was removed after version 0.4; `restore` also takes a server back to its earlier data)"
+        return " (it was removed after version 0.4; use `restore` to roll a server back to earlier data)"
     harmless = {
         name: fault_type.name
         for fault_type in FAULT_TYPES.values()
@@ -186,7 +188,7 @@ def fault_type_hint(word: str) -> str:
     }
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
         return f" (did you mean {harmless[close[0]]}?)"
-    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does)"
+    return " (see `onethrone list faults` for all fault types, and docs/limits.md for what is not supported)"
 
 
 def default_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
@@ -197,7 +199,7 @@ def default_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
 def conflicts(names: Collection[str]) -> list[str]:
     """Why faults of these kinds cannot be in one run; empty if they can."""
     return [
-        f"{name} and {other} cannot be in one run: {reason}"
+        f"{name} and {other} cannot be used in the same run: {reason}"
         for name in names
         if name in FAULT_TYPES
         for other, reason in FAULT_TYPES[name].conflicts.items()
@@ -296,13 +298,19 @@ def mistakes(fault: Fault) -> list[FaultError]:
 def _mistakes(fault: Fault, fault_type: FaultType | None) -> list[FaultError]:
     errors = []
     if fault_type is None:
-        errors.append(FaultError("type", f"there is no kind {fault.type!r:.50}{fault_type_hint(fault.type)}"))
+        errors.append(FaultError("type", f"unknown fault type {fault.type!r:.50}{fault_type_hint(fault.type)}"))
     if not _ID.fullmatch(fault.id):
-        errors.append(FaultError("id", f"{fault.id!r} is not an id of at most 64 letters, digits and _"))
+        errors.append(FaultError("id", f"{fault.id!r} is not a valid id; use up to 64 letters, digits and underscores"))
     if not 0 <= fault.at_s < 1e7:
-        errors.append(FaultError("at_s", f"{fault.at_s:g} is not a time since the beginning, in seconds"))
+        errors.append(
+            FaultError("at_s", f"{fault.at_s:g} is not a valid start time; use seconds since the start of the schedule")
+        )
     if fault.for_s is not None and not 0 < fault.for_s < 1e7:
-        errors.append(FaultError("for_s", f"{fault.for_s:g} is not a length of time; without one it is permanent"))
+        errors.append(
+            FaultError(
+                "for_s", f"{fault.for_s:g} is not a valid duration; omit the duration to make the fault permanent"
+            )
+        )
     if problem := targets.problem(fault.targets):
         errors.append(FaultError("targets", problem))
     if fault_type is None:
@@ -321,46 +329,50 @@ def _check_event(fault: Fault, fault_type: FaultType) -> None:
     if fault.when is not None:
         _check_when(fault.when)
     elif fault.targets == targets.REPORTER:
-        raise FaultError("targets", f"{targets.REPORTER} needs an event that the fault waits for: when")
+        raise FaultError(
+            "targets", f"the target {targets.REPORTER} only works in a fault that waits for an event; add `when`"
+        )
 
 
 def _check_conditions(fault: Fault, fault_type: FaultType) -> None:
     for field, condition in (("after", fault.after), ("until", fault.until)):
         if condition not in ("", CONVERGED):
-            raise FaultError(field, f"there is no condition {condition!r}; use {CONVERGED!r}")
+            raise FaultError(field, f"unknown condition {condition!r}; use {CONVERGED!r}")
     if fault.when is not None and len(fault_type.parts(fault, 3)) > 1:
-        raise FaultError("when", f"a {fault.type} is several faults in a row, which cannot wait for one event")
+        raise FaultError("when", f"{fault.type} is a sequence of several faults, so it cannot wait for an event")
     if not fault.until:
         return
     if fault.for_s is None:
-        raise FaultError("until", "a fault that is held needs for_s, the least time that it lasts")
+        raise FaultError("until", "a fault with `until` also needs for_s, its minimum duration")
     if fault.has_own_timer:
-        raise FaultError("until", "a fault that waits for an event (when) cannot be held, unless it `blocks`")
+        raise FaultError("until", "`until` can only be combined with `when` if `when` has blocks = true")
     if len(fault_type.parts(fault, 3)) > 1:
-        raise FaultError("until", f"a {fault.type} is several faults in a row, which cannot be held")
+        raise FaultError("until", f"{fault.type} is a sequence of several faults, so it cannot use `until`")
 
 
 def _check_shape(fault: Fault, fault_type: FaultType) -> None:
     if fault_type.shaped and fault.shape not in grudges.SHAPES:
-        raise FaultError("shape", f"{fault.type} needs a shape: {', '.join(grudges.SHAPES)}")
+        raise FaultError("shape", f"{fault.type} needs one of these shapes: {', '.join(grudges.SHAPES)}")
     if fault_type.shaped and not fault.targets and fault.shape in grudges.AIMED:
-        raise FaultError("targets", f"the shape {fault.shape} needs targets: {', '.join(targets.TARGETS)}")
+        raise FaultError("targets", f"the shape {fault.shape} needs a target, such as: {', '.join(targets.TARGETS)}")
     if not fault_type.shaped and fault.shape:
-        raise FaultError("shape", f"{fault.type} takes no shape")
+        raise FaultError("shape", f"{fault.type} does not take a shape")
     if not fault_type.shaped and not fault.targets:
-        raise FaultError("targets", f"{fault.type} needs targets: {', '.join(targets.TARGETS)}")
+        raise FaultError("targets", f"{fault.type} needs a target, such as: {', '.join(targets.TARGETS)}")
 
 
 def _check_when(when: When) -> None:
     """Which events there are depends on the system under test."""
     watchable = [target for target in targets.TARGETS if target != targets.REPORTER]
     if not when.event:
-        raise FaultError("when.event", "it is empty; it names an event of the system under test")
+        raise FaultError("when.event", "must name an event that the system under test reports")
     if when.server == targets.REPORTER or targets.problem(when.server):
-        raise FaultError("when.server", f"there is no target {when.server!r}; there are: {', '.join(watchable)}")
+        raise FaultError(
+            "when.server", f"{when.server!r} is not a valid target here; valid targets: {', '.join(watchable)}"
+        )
     for name, (low, high) in WHEN_BOUNDS.items():
         if not low <= getattr(when, name) <= high:
-            raise FaultError(f"when.{name}", f"{getattr(when, name):g} is not from {low:g} to {high:g}")
+            raise FaultError(f"when.{name}", f"must be between {low:g} and {high:g}, not {getattr(when, name):g}")
 
 
 def _check_params(fault: Fault, fault_type: FaultType) -> None:
@@ -368,27 +380,27 @@ def _check_params(fault: Fault, fault_type: FaultType) -> None:
     for name, value in fault.params.items():
         param = fault_type.params.get(name)
         if param is None:
-            raise FaultError("params", f"{fault.type} has no parameter {name!r}; it takes: {takes}")
+            raise FaultError("params", f"{fault.type} has no parameter {name!r}; valid parameters: {takes}")
         if problem := _value_problem(param, value):
             raise FaultError(f"params.{name}", f"{value!r} {problem}")
     for name, param in fault_type.params.items():
         if name not in fault.params and not param.optional:
-            raise FaultError("params", f"{fault.type} needs {name} ({param.doc})")
+            raise FaultError("params", f"{fault.type} needs the parameter {name} ({param.doc})")
     fault_type.check_params(fault)
 
 
 def _value_problem(param: Param, value: Any) -> str:
     if param.choices:
-        return "" if value in param.choices else f"is none of: {', '.join(param.choices)}"
+        return "" if value in param.choices else f"is not one of: {', '.join(param.choices)}"
     if param.target:
-        problem = targets.problem(value) if isinstance(value, str) and value else "it needs a text such as followers"
-        return problem and f"is not a target: {problem}"
+        problem = targets.problem(value) if isinstance(value, str) and value else "expected a string, such as followers"
+        return problem and f"is not a valid target: {problem}"
     if param.text:
         return "" if isinstance(value, str) and re.fullmatch(param.text, value) else f"is not {param.doc}"
     is_number = isinstance(value, int) or (isinstance(value, float) and not param.whole)
     if is_number and not isinstance(value, bool) and param.low <= value <= param.high:
         return ""
-    return f"is not a {'whole ' if param.whole else ''}number from {param.low:g} to {param.high:g}"
+    return f"is not a {'whole ' if param.whole else ''}number between {param.low:g} and {param.high:g}"
 
 
 def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:

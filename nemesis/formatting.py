@@ -19,20 +19,24 @@ def count(number: int, noun: str) -> str:
 def describe_syncs(evidence: Mapping[str, Any], verb: str) -> str:
     """What the supervisor of a server's syncs has measured.  Raises KeyError for other evidence.
 
-    >>> describe_syncs({"syncs": 12, "mean_ms": 201.3, "longest_ms": 204.0}, "held")
-    '12 syncs held for 201 ms on average, 204 ms at most'
-    >>> describe_syncs({"syncs": 1, "longest_ms": 14950.2}, "held")
-    '1 sync held for up to 14,950 ms'
+    >>> describe_syncs({"syncs": 12, "mean_ms": 201.3, "longest_ms": 204.0}, "delayed")
+    '12 syncs delayed for 201 ms on average, 204 ms at most'
+    >>> describe_syncs({"syncs": 1, "longest_ms": 14950.2}, "delayed")
+    '1 sync delayed for up to 14,950 ms'
     >>> describe_syncs({"syncs": 0, "untrapped": ["O_DSYNC"]}, "failed")
-    'no sync came, so the fault tested nothing (the server uses O_DSYNC, which the fault does not reach)'
+    'the server made no sync calls, so the fault had no effect (the server uses O_DSYNC, which bypasses this fault)'
     """
     count, ways = evidence["syncs"], evidence.get("untrapped")
-    text = f"{count:,} sync{'s' if count != 1 else ''} {verb}" if count else "no sync came, so the fault tested nothing"
+    text = (
+        f"{count:,} sync{'s' if count != 1 else ''} {verb}"
+        if count
+        else "the server made no sync calls, so the fault had no effect"
+    )
     if "mean_ms" in evidence:
         text += f" for {evidence['mean_ms']:,.0f} ms on average, {evidence['longest_ms']:,.0f} ms at most"
     elif "longest_ms" in evidence:
         text += f" for up to {evidence['longest_ms']:,.0f} ms"
-    return text + (f" (the server uses {join_names(ways)}, which the fault does not reach)" if ways else "")
+    return text + (f" (the server uses {join_names(ways)}, which bypasses this fault)" if ways else "")
 
 
 def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
@@ -63,9 +67,9 @@ def describe_packets(evidence: Mapping[str, Any]) -> str:
     """What a delay line has measured; empty for other evidence.
 
     >>> describe_packets({"packets": 9, "lost": 0, "released": 1, "delay_ms": {"min": 31.0, "mean": 50.2, "max": 69.5}})
-    'packets were 50.2 ms late (31 to 69.5 ms), 1 held until the end'
+    'packets were delayed by 50.2 ms (31 to 69.5 ms), 1 held until the end'
     """
     delay = evidence.get("delay_ms")
-    parts = [f"packets were {delay['mean']:g} ms late ({delay['min']:g} to {delay['max']:g} ms)"] if delay else []
-    counts = {"overtook": "sent ahead", "damaged": "damaged", "released": "held until the end", "lost": "lost"}
+    parts = [f"packets were delayed by {delay['mean']:g} ms ({delay['min']:g} to {delay['max']:g} ms)"] if delay else []
+    counts = {"overtook": "reordered", "damaged": "corrupted", "released": "held until the end", "lost": "lost"}
     return ", ".join(parts + [f"{evidence[name]:,} {what}" for name, what in counts.items() if evidence.get(name)])

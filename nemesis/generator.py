@@ -275,19 +275,23 @@ def _check_size(context: Context, duration_s: float) -> None:
     """A recovery phase ends with convergence, so it rarely takes longer than a round, however long the bounds are."""
     if context.servers < VOTERS_MIN and not context.primary:
         raise ScheduleError(
-            f"an ensemble of {context.servers} loses its quorum with any server; a schedule needs at least {VOTERS_MIN}"
+            f"a cluster of {context.servers} loses its quorum when any server fails; "
+            f"random faults need at least {VOTERS_MIN} servers"
         )
     round_s = DETECTED * context.detect_s + 1.4 + context.settle_s
     least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + round_s + 2 * min(round_s, context.recovery_s)))
     if duration_s < least_s:
-        raise TooShort(f"{duration_s:g} s is too short for a storm and two recovery phases; use {least_s:g} s or more")
+        raise TooShort(
+            f"{duration_s:g} s is too short for the fault phase and both recovery phases; use at least {least_s:g} s"
+        )
 
 
 def _check_changes(script: Script) -> None:
     if script.members.fault_types and not script.members.is_possible:
         raise ScheduleError(
-            f"no {' or '.join(script.members.fault_types)} can be drawn: a storm keeps {VOTERS_MIN} voters, "
-            "and a new server needs a spare host; use more hosts, or draw other kinds"
+            f"cannot generate {' or '.join(script.members.fault_types)} faults: "
+            f"at least {VOTERS_MIN} voters must remain, "
+            "and each new server needs a spare host; add hosts, or choose other fault types"
         )
 
 
@@ -295,6 +299,6 @@ def check_fault_types(fault_types: Collection[str], capabilities: Collection[str
     """Raises ScheduleError for a kind that is unknown, or that needs another capability."""
     for fault_type in fault_types:
         if fault_type not in FAULT_TYPES:
-            raise ScheduleError(f"there is no kind {fault_type!r} of fault; there are: {', '.join(FAULT_TYPES)}")
+            raise ScheduleError(f"unknown fault type {fault_type!r}; valid fault types: {', '.join(FAULT_TYPES)}")
         if not FAULT_TYPES[fault_type].works_with(capabilities):
-            raise ScheduleError(f"{fault_type} needs {FAULT_TYPES[fault_type].needs}, which not all hosts have")
+            raise ScheduleError(f"{fault_type} needs {FAULT_TYPES[fault_type].needs}, which is missing on some hosts")

@@ -47,7 +47,7 @@ def grudge(servers: Iterable[str], drops: Iterable[tuple[str, str]] = ()) -> Gru
     edges = list(drops)
     for a, b in edges:
         if a not in graph or b not in graph:
-            raise ValueError(f"{a} -> {b}: not both are among {', '.join(graph)}")
+            raise ValueError(f"{a} -> {b}: both servers must be among {', '.join(graph)}")
         if a == b:
             raise ValueError(f"{a} cannot drop its own packets")
     graph.add_edges_from(edges)  # at once, since networkx clears a cache at every call
@@ -81,7 +81,7 @@ def to_dict(graph: Grudge) -> dict[str, list[str]]:
 
 
 def halves(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Two halves, drawn at random; with an odd number of servers one half is the majority."""
+    """Splits the cluster into two random halves. With an odd number of servers, one side has a majority."""
     shuffled = list(servers)
     rng.shuffle(shuffled)
     half = len(shuffled) // 2
@@ -89,19 +89,19 @@ def halves(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) ->
 
 
 def isolate(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Each chosen server is cut off from every other, in both directions; the rest stay connected."""
+    """Isolates each target from all other servers, in both directions. The other servers stay connected."""
     rest = [server for server in servers if server not in chosen]
     return complete(servers, [*([server] for server in chosen), rest])
 
 
 def split(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """The chosen servers on one side, all others on the other side."""
+    """Splits the cluster in two, with the targets on one side and all other servers on the other."""
     rest = [server for server in servers if server not in chosen]
     return complete(servers, [chosen, rest])
 
 
 def bridge(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Two halves that cannot reach each other, and the first chosen server (or a random one), which reaches all."""
+    """Splits the cluster into two halves. The first target (or a random server) can still reach both."""
     middle = chosen[0] if chosen else rng.choice(list(servers))
     others = [server for server in servers if server != middle]
     rng.shuffle(others)
@@ -110,7 +110,7 @@ def bridge(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) ->
 
 
 def majorities_ring(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Every server receives from a majority, and no two servers from the same one.
+    """Each server can hear from a majority, but no two servers hear from the same majority.
 
     The servers stand on a ring, and each receives from its nearest on either side.  Where a majority would need an odd
     number of others, one more is kept on the far side, so that links stay mutual; of three servers, where that would
@@ -133,23 +133,23 @@ def majorities_ring(servers: Sequence[str], chosen: Sequence[str], rng: random.R
 
 
 def deaf(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One-way: the chosen servers receive nothing, but their own packets arrive."""
+    """One-way partition: the targets can send packets, but receive none."""
     return grudge(servers, ((a, b) for a in chosen for b in servers if a != b))
 
 
 def mute(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One-way: the packets of the chosen servers are dropped, but they still receive."""
+    """One-way partition: the targets can receive packets, but everything they send is dropped."""
     return reverse(deaf(servers, chosen, rng))
 
 
 def one_way(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One-way, on one link: a random other server drops the packets of the first chosen one."""
+    """One direction of a single link: from the first target to a random other server."""
     server, other = _pair(servers, chosen, rng)
     return grudge(servers, [(other, server)])
 
 
 def link(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One link, both ways, between the first chosen server and a random other one."""
+    """Both directions of a single link: between the first target and a random other server."""
     server, other = _pair(servers, chosen, rng)
     return grudge(servers, [(server, other), (other, server)])
 
@@ -160,7 +160,7 @@ def shatter(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -
 
 
 def from_store(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """The chosen servers are cut off from the store or the Sentinels, and still reach everybody else.
+    """Partitions the targets from the lock service, DCS or Sentinels. They can still reach all other hosts.
 
     `servers` are only the chosen ones and the store: see `nemesis.faults.resolve`.
     """
@@ -168,7 +168,7 @@ def from_store(servers: Sequence[str], chosen: Sequence[str], rng: random.Random
 
 
 def from_peers(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """The chosen servers are cut off from the other servers, and still reach all services: only replication stops.
+    """Partitions the targets from the other servers, which stops replication. They can still reach all services.
 
     `servers` are only the chosen ones and the members.
     """

@@ -27,7 +27,7 @@ Example: the beginning of a schedule for one store and three candidates, with a 
 
     >>> faults = generate(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop")), 4.0, 150.0).faults
     >>> [(fault.type, fault.targets) for fault in faults[:4]]
-    [('kill', 'followers'), ('stop', 'acting'), ('kill', 'acting'), ('kill', 'store')]
+    [('kill', 'followers'), ('stop', 'working'), ('kill', 'working'), ('kill', 'store')]
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Roles(NamedTuple):
 
 
 _NEED_THREE_STORES = ("minority", "majority-without-leader")
-_NOUNS = {WORKING: "the holder", STORE: "the store", STORE_LEADER: "the store's leader"}
+_NOUNS = {WORKING: "the lease holder", STORE: "the lock service", STORE_LEADER: "the lock service's leader"}
 
 
 class _Step(NamedTuple):
@@ -160,7 +160,9 @@ def generate(
     """
     least_s = max(generator.MIN_DURATION_S, math.ceil(SHORTEST * lease_s))
     if duration_s < least_s:
-        raise TooShort(f"{duration_s:g} s is too short for faults that outlast the lease; use {least_s:g} s or more")
+        raise TooShort(
+            f"{duration_s:g} s is too short for faults that last longer than the lease; use at least {least_s:g} s"
+        )
     _refuse_data_faults_on_small_store(roles)
     fault_generator = _FaultGenerator(random.Random(f"lease {seed}"), roles, lease_s, limits)
     answers = dns_rounds.affordable({} if roles.has_few_fault_types else roles.allowances_s, duration_s)
@@ -191,7 +193,7 @@ def _refuse_data_faults_on_small_store(roles: Roles) -> None:
         damaging := [fault_type for fault_type in roles.store_fault_types if FAULT_TYPES[fault_type].alone]
     ):
         raise ScheduleError(
-            f"a storm draws {damaging[0]} only for a store of 3 or more servers, which keeps its data; "
+            f"random {damaging[0]} faults need a lock service with at least 3 servers, so that its data survives; "
             "use more servers, or write a schedule"
         )
 
@@ -200,7 +202,7 @@ def untried(schedule: Schedule, stores: int) -> list[str]:
     """The basic faults that a schedule lacks, as in "pause of the holder".  Those of the store must outlast the lease.
 
     >>> untried(generate(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop", "pause", "refuse")), 4.0, 194.0), stores=1)
-    ['partition of the holder', 'pause of the store', 'slow store for the holder']
+    ['partition of the lease holder', 'pause of the lock service', 'slow lock service for the lease holder']
     """
     basic = [(fault_types, WORKING) for fault_types in (PARTITION, REFUSE, PAUSE, KILL, STOP)]
     basic += [(fault_types, target) for target in _store_targets(stores) for fault_types in (KILL, PAUSE)]
@@ -307,7 +309,7 @@ class _FaultGenerator:
     def _other(self) -> Fault:
         template = next(self._others, None)
         if template is None:
-            raise ScheduleError("none of these kinds of fault can hit the candidates or their store")
+            raise ScheduleError("none of the selected fault types applies to the candidates or their lock service")
         fault = self._timed(template, self._rng.choice((BRIEF, OUTLASTING, OUTLASTING, LONG)))
         parts = len(FAULT_TYPES[fault.type].parts(fault, self._roles.stores + self._roles.candidates))
         return fault if parts == 1 else replace(fault, for_s=round(max(LONG, parts) * self._lease_s, 3))

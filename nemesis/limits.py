@@ -25,7 +25,7 @@ The rules:
 Example: two servers may not be broken at once, and n1 is paused already:
 
     >>> Limits(max_down=1).refuse(("n2",), [{"down": ["n2"]}], down={"n1"})
-    'n1 and n2 would be broken at the same time, and at most 1 server may be'
+    'n1 and n2 would be down or degraded at the same time, but max_down is 1'
 """
 
 from __future__ import annotations
@@ -65,15 +65,14 @@ class Limits(msgspec.Struct, frozen=True):
         `down` are the servers that count against `max_down` already.  `candidates` are `ClusterView.dependents`.
         """
         if protected := [host for host in hosts if host in self.never]:
-            return f"{join_names(protected)} may never be hit"
+            return f"`never` protects {join_names(protected)} from faults"
         if self.max_down is None or not (hit := broken(effects, candidates)):
             return ""
         by_role = zip(_by_role(hit, candidates), _by_role(hit.union(down), candidates), strict=True)
         all_broken = max((sorted(of_role) for newly_hit, of_role in by_role if newly_hit), key=len)
         if len(all_broken) <= self.max_down:
             return ""
-        maximum = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"
-        return f"{join_names(all_broken)} would be broken at the same time, and at most {maximum} may be"
+        return f"{join_names(all_broken)} would be down or degraded at the same time, but max_down is {self.max_down}"
 
 
 NO_LIMITS = Limits()
@@ -193,7 +192,7 @@ def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _Limite
 def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str:
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
     if not part.hosts and not part.is_about_others:
-        return "there is nobody else whom it could hit"
+        return "no server is left for the fault to target"
     if reason := limits.refuse(part.hosts, part.effects, candidates=view.dependents):
         return reason
     overlapping = [other for other in others if other.begin_s < part.end_s and part.begin_s < other.end_s]
@@ -206,4 +205,4 @@ def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits,
     count = max((min(len(role), sum(len(role & servers) for servers in hit.values())) for role in roles), default=0)
     if limits.max_down is None or count <= limits.max_down:
         return ""
-    return f"with the faults beside it, {count} servers might be broken at the same time"
+    return f"together with overlapping faults, {count} servers could be down or degraded at the same time"

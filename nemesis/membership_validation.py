@@ -15,7 +15,7 @@ Example: n4 is removed before it is added.
 
     >>> faults = [Fault("f1", "remove-member", 1.0, None, "n4"), Fault("f2", "add-member", 2.0, None, "spare")]
     >>> impossible(faults, 3)
-    {'f1': 'n4 is a spare host, which no earlier fault adds'}
+    {'f1': 'n4 is a spare host, and no earlier fault adds it to the cluster'}
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from collections.abc import Collection, Sequence
 from onethrone.nemesis import target_lists
 from onethrone.nemesis.fault_types.members import MembershipFaultType, spares_needed
 from onethrone.nemesis.faults import FAULT_TYPES, Fault
+from onethrone.nemesis.formatting import count
 from onethrone.nemesis.targets import REMOVED, SPARE
 
 VOTERS_MIN = 3
@@ -52,10 +53,10 @@ def impossible(
 
 def voters_to_keep(faults: Sequence[Fault], servers: int) -> int:
     """The number of voters that rule 5 leaves to a schedule that is made from this one."""
-    fewest = count = servers
+    fewest = voters = servers
     for fault_type in filter(None, map(_membership_fault_type, faults)):
-        count += fault_type.adds - fault_type.removes
-        fewest = min(fewest, count)
+        voters += fault_type.adds - fault_type.removes
+        fewest = min(fewest, voters)
     return max(1, min(VOTERS_MIN, fewest))
 
 
@@ -102,7 +103,7 @@ class _Roster:
         if SPARE in names and not self._having(SPARE):
             return "no spare host is left"
         if REMOVED in names and self._removed <= 0:
-            return "no removed server is left at that time"
+            return "no removed server is available at that point in the schedule"
         servers = [server for index, name in enumerate(names) for server in self._servers(name, f"{fault.id}.{index}")]
         fault_type = _membership_fault_type(fault)
         if fault_type:  # of a replacement's two hosts, it means the one that it can change
@@ -140,18 +141,22 @@ class _Roster:
             if status is None and target_lists.name_of(server) == server:
                 return f"there is no host {server}"
             if needs_server and status == SPARE:
-                return f"{name} is a spare host, which no earlier fault adds"
+                return f"{name} is a spare host, and no earlier fault adds it to the cluster"
             if fault_type and status == (REMOVED if fault_type.removes else _MEMBER):
-                return f"{name} is {'removed' if fault_type.removes else 'a member'} already"
+                return f"{name} was already removed" if fault_type.removes else f"{name} is already a member"
             if (
                 fault_type
                 and fault_type.adds
                 and not fault_type.takes_spare(fault)
                 and (holder := self._held.get(server))
             ):
-                return f"no server can start on {name} while {holder} lasts; give {holder} a length, or use a spare"
+                return (
+                    f"no server can start on {name} while {holder} is active; give {holder} a duration, "
+                    "or use a spare host"
+                )
         if fault_type and not fault_type.adds and self._count <= self._voters_min:
-            return "it would remove the last member" if self._count == 1 else f"it would leave only {self._count - 1}"
+            left = self._count - 1
+            return f"it would leave only {count(left, 'member')}" if left else "it would remove the last member"
         return (
             "no spare host is left" if fault_type and fault_type.takes_spare(fault) and not self._having(SPARE) else ""
         )

@@ -83,26 +83,26 @@ class Sign(enum.Enum):
     """What a history shows between the first fault of a scenario and the next scenario."""
 
     FAILOVER = "another server took over from the leader"
-    LEADERS_IN_A_ROW = "two leaders in a row were cut off with unacknowledged writes"
-    TAIL = "a cut-off leader left writes unacknowledged"
-    RESTART_IN_ELECTION = "a server went down and started again within an election"
+    LEADERS_IN_A_ROW = "two consecutive leaders were isolated with unacknowledged writes"
+    TAIL = "an isolated leader left writes unacknowledged"
+    RESTART_IN_ELECTION = "a server went down and restarted during an election"
     STALE_VOTER = "a server that had missed writes came back while there was no leader"
     CONTESTED = "an election had rival candidates, or took several rounds"
-    ABSENTEE_LED = "a server that had been down or cut off became the leader"
-    HELD_SYNC = "a sync was waiting when the power failed"
-    RECOVERING = "a fault struck before a restarted server had rejoined"
-    HANDOVER = "a leader was asked to step down, and a fault struck before its successor led"
+    ABSENTEE_LED = "a server that had been down or isolated became the leader"
+    HELD_SYNC = "a sync was in progress when the power failed"
+    RECOVERING = "a fault began before a restarted server had rejoined"
+    HANDOVER = "a leader was asked to step down, and a fault began before its successor took over"
     SNAPSHOT = "a server installed a snapshot"
-    LONG_PARTITION = "a server was cut off until TCP had backed off"
-    WHOLE_DEADLINE = "a fault lasted for a whole bound"
-    DNS_FAULT = "a server moved, or looked up a wrong name"
-    MEMBER_CHANGE = "a change of members took effect"
-    OVERLAPPING_CHANGES = "a change of members was requested while another was undecided"
-    CHANGE_AT_DEPOSED = "a change of members went to a cut-off leader"
-    COORDINATOR_LOST = "a replica took over while a decider was down or cut off"
-    COORDINATORS_OUT = "most deciders were down, paused or cut off from the primary for long enough to be missed"
-    COORDINATOR_WITH_PRIMARY = "the primary was cut off from most deciders, and still reached one"
-    LAGGING_REPLICA = "the primary died while a replica was cut off from its writes"
+    LONG_PARTITION = "a server was isolated until TCP had backed off"
+    WHOLE_DEADLINE = "a fault lasted for the whole failover deadline"
+    DNS_FAULT = "a server changed its address, or a DNS fault affected a lookup"
+    MEMBER_CHANGE = "a membership change took effect"
+    OVERLAPPING_CHANGES = "a membership change was requested while another was pending"
+    CHANGE_AT_DEPOSED = "a membership change was sent to an isolated leader"
+    COORDINATOR_LOST = "a replica took over while a coordinator was down or isolated"
+    COORDINATORS_OUT = "most coordinators were down, paused or partitioned from the primary until they timed out"
+    COORDINATOR_WITH_PRIMARY = "the primary was partitioned from most coordinators, but still reached at least one"
+    LAGGING_REPLICA = "the primary died while replication to a replica was blocked"
 
     @property
     def key(self) -> str:
@@ -160,7 +160,9 @@ class Scenario(NamedTuple):
         A sequence is pointless without some of its steps, so it has to keep to `max_down` as a whole.
         """
         if not self.suits(script.context):
-            raise Impossible(needs="servers that vote" if script.context.primary else "a primary with replicas")
+            raise Impossible(
+                needs="servers that elect their own leader" if script.context.primary else "a primary with replicas"
+            )
         for _ in range(ATTEMPTS_MAX):
             script.begin()
             self.write(script)
@@ -219,7 +221,7 @@ def scenario(
 
 @scenario(among=Among.ANY)
 def random_faults(script: Script) -> None:
-    """The leader is deposed, and a few faults of any kind overlap the election."""
+    """A fault forces a leader change, and a few random faults overlap with the election."""
     rng, timeout_s = script.rng, script.context.timeout_s
     if not (first := next(script.deposing, None) or next(script.others, None)):
         raise Impossible(CRASH)
@@ -236,7 +238,7 @@ def random_faults(script: Script) -> None:
 
 @scenario(Sign.FAILOVER, among=Among.ANY)
 def failover(script: Script) -> None:
-    """Two leaders in turn are down, paused or cut off until the others have replaced them."""
+    """The leader is down, paused or isolated until a new leader takes over. This happens twice in a row."""
     separating = list(itertools.islice(script.separating, 2))
     if not separating:
         raise Impossible(CRASH)
@@ -252,7 +254,7 @@ def failover(script: Script) -> None:
 
 @scenario(Sign.RESTART_IN_ELECTION, is_race=True)
 def restart_in_election(script: Script) -> None:
-    """Servers restart just after they have voted, and meet a rival that has not heard of that term."""
+    """Servers restart right after voting. Then a rival candidate that missed that term asks for their votes."""
     trip = _trip(script)
     _slow_links(script, trip)
     rivals = script.start(CRASH, several(script.minority, "follower"))
@@ -267,7 +269,7 @@ def restart_in_election(script: Script) -> None:
 
 @scenario(Sign.STALE_VOTER)
 def stale_voter(script: Script) -> None:
-    """A minority misses a term and its writes, and returns just as the leader dies and the others restart."""
+    """A minority misses a term and its writes, then returns just as the leader dies and the other servers restart."""
     stale = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(stale), BRIEF)
     script.converge()
@@ -284,7 +286,7 @@ def stale_voter(script: Script) -> None:
 
 @scenario(Sign.CONTESTED)
 def split_vote(script: Script) -> None:
-    """All servers restart together on slow links, three times, so that their candidacies overlap."""
+    """All servers restart together on a slow network, three times, so that several become candidates at once."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.06, 0.14)))
     winner = ""
     for _ in range(3):
@@ -296,7 +298,7 @@ def split_vote(script: Script) -> None:
 
 @scenario(Sign.CONTESTED)
 def slow_election(script: Script) -> None:
-    """Votes take about as long as an election, so they arrive when their candidate has moved on."""
+    """Network latency is close to the election timeout, so votes arrive after the candidate has moved on."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.3, 0.5)))
     script.hit(("pause", *PARTITION, *CRASH), "leader", 1.5)
     script.sleep(4)
@@ -304,7 +306,7 @@ def slow_election(script: Script) -> None:
 
 @scenario(Sign.CONTESTED, is_race=True)
 def late_votes(script: Script) -> None:
-    """The votes for a candidate are held up until the others have elected somebody else."""
+    """The votes for one candidate are delayed until the other servers have elected a different leader."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(_trip(script)))
     for _ in range(3):
         script.converge()
@@ -323,7 +325,7 @@ def late_votes(script: Script) -> None:
 
 @scenario(Sign.HANDOVER)
 def interrupted_handover(script: Script) -> None:
-    """Handovers get stuck at a follower that is cut off, their leader is deposed, and each server then leads again."""
+    """Leadership transfers stall on an isolated follower, the leader is replaced, and then each server leads again."""
     lagging = script.start(SILENT_PARTITION, several(script.minority, "follower"))
     _write(script, "leader", 0.3, writers=2)
     _hand_over(script, script.minority)  # the system chooses the successor, so the lead may have to go round first
@@ -342,7 +344,7 @@ def interrupted_handover(script: Script) -> None:
 
 @scenario(Sign.TAIL, Sign.FAILOVER)
 def uncommitted_tail(script: Script) -> None:
-    """A cut-off leader collects a long tail, and returns when its successor, which wrote less, has died."""
+    """An isolated leader piles up uncommitted writes, and returns after its successor, with a shorter log, has died."""
     quiet = script.maybe(QUIET, "followers")
     old = script.start(PARTITION, "leader")
     load = script.maybe(LOAD, old, writers=WRITERS)
@@ -356,7 +358,7 @@ def uncommitted_tail(script: Script) -> None:
 
 @scenario(Sign.LEADERS_IN_A_ROW, is_race=True)
 def leaders_in_a_row(script: Script) -> None:
-    """Two leaders take turns, each cut off before it has replicated all of its tail: Figure 8 of the Raft paper."""
+    """Two leaders alternate, and each is isolated before it has replicated its log (Figure 8 of the Raft paper)."""
     trip = _trip(script)
     if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
         script.start(CRASH + PARTITION, several(script.minority - 1, "follower"))
@@ -380,7 +382,7 @@ def leaders_in_a_row(script: Script) -> None:
 
 @scenario(Sign.ABSENTEE_LED)
 def lagging_leader(script: Script) -> None:
-    """A follower falls behind, and has to lead as soon as it has caught up."""
+    """A follower falls behind, and must become leader as soon as it has caught up."""
     lagging = script.start([*script.any_of("kill", "pause", "refuse"), *PARTITION, *CRASH], "follower")
     _write(script, "leader", 0.4)
     script.stop(lagging)
@@ -390,7 +392,7 @@ def lagging_leader(script: Script) -> None:
 
 @scenario(Sign.TAIL, Sign.ABSENTEE_LED)
 def leads_again(script: Script) -> None:
-    """A leader replicates a tail to a minority, loses it, and leads again before the log has grown back."""
+    """A leader replicates writes to a minority, loses them, and is reelected while the log is still shorter."""
     old = script.start(PARTITION, _leader_and(script.minority - 1, "follower"), "split")
     _write(script, f"{old}.1", BRIEF)
     quiet = script.maybe(QUIET, all_but(old))
@@ -402,10 +404,10 @@ def leads_again(script: Script) -> None:
 
 @scenario(Sign.SNAPSHOT)
 def snapshot(script: Script) -> None:
-    """A follower misses so many writes that it needs a snapshot, and then crashes or has to lead."""
+    """A follower misses so many writes that it needs a snapshot, and then crashes or must become leader."""
     writes = max(100, round(1.2 * script.context.snapshot_writes) or 200)
     if writes > 20 * WRITES_PER_S:
-        raise Impossible(needs="a lower threshold for snapshots")
+        raise Impossible(needs="a lower snapshot threshold")
     behind = script.start(
         [*script.any_of("kill", "refuse"), *CRASH, *PARTITION], script.rng.choice(("follower", "leader"))
     )
@@ -433,7 +435,7 @@ def dead_primary(script: Script) -> None:
 
 @scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
 def primary_loses_coordinators(script: Script) -> None:
-    """The primary is cut off from the store or the Sentinels, and still reaches its replicas and its clients."""
+    """The primary is partitioned from the DCS or the Sentinels, but can still reach its replicas and clients."""
     _require_coordinators(script, 1)
     script.start(SILENT_PARTITION, "leader", FROM_STORE)
     _outlast_failover(script)
@@ -441,23 +443,23 @@ def primary_loses_coordinators(script: Script) -> None:
 
 @scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
 def coordinators_down(script: Script) -> None:
-    """Most servers of the store, or most Sentinels, are down or paused for longer than it takes to miss them."""
+    """A majority of the DCS servers or Sentinels is down or paused for longer than the failure detection timeout."""
     _require_coordinators(script, 1)
     script.hit([*script.any_of("kill", "pause"), *CRASH], "majority", DETECTED)
 
 
 @scenario(Sign.FAILOVER, among=Among.REPLICAS)
 def frozen_agent(script: Script) -> None:
-    """The primary's agent, such as Patroni, is paused until a replica is promoted, while its database goes on."""
+    """The primary's agent, such as Patroni, is paused until a replica is promoted, while its database keeps running."""
     if not (agent := script.context.primary and script.context.primary.agent):
-        raise Impossible(needs="an agent beside each server (`agent` under [replication])")
+        raise Impossible(needs="an agent, such as Patroni, on each server (`agent` under [replication])")
     script.start(("pause",), "leader", process=agent)
     _outlast_failover(script)
 
 
 @scenario(Sign.COORDINATOR_LOST, among=Among.REPLICAS)
 def failover_without_coordinator(script: Script) -> None:
-    """A minority of the deciders is down or cut off, and the others have to replace a dead primary."""
+    """The primary dies while a minority of the DCS servers or Sentinels is down or isolated."""
     _require_coordinators(script, 3)
     script.start([*script.any_of("kill", "pause", "partition"), *CRASH], "minority")
     script.sleep(script.rng.uniform(0, 0.5))
@@ -467,7 +469,7 @@ def failover_without_coordinator(script: Script) -> None:
 
 @scenario(Sign.COORDINATOR_WITH_PRIMARY, among=Among.REPLICAS)
 def coordinator_beside_primary(script: Script) -> None:
-    """A partition leaves the primary with a minority of the deciders, which still see it alive."""
+    """A partition leaves the primary with a minority of the DCS servers or Sentinels, which still see it as healthy."""
     _require_coordinators(script, 3)
     script.start(SILENT_PARTITION, "leader, minority", "split")
     _outlast_failover(script)
@@ -475,7 +477,7 @@ def coordinator_beside_primary(script: Script) -> None:
 
 @scenario(Sign.LAGGING_REPLICA, among=Among.REPLICAS)
 def lagging_replica(script: Script) -> None:
-    """Replication stops while the primary takes writes, and the primary then dies with its host."""
+    """Replication stops while the primary accepts writes, and then the primary's host crashes."""
     partition = script.start(PARTITION, script.rng.choice(("follower", "followers")), FROM_PEERS)
     script.maybe(LOAD, "leader", writers=1, writes=200)
     script.sleep(script.rng.uniform(0.1, 0.4))
@@ -488,7 +490,7 @@ def lagging_replica(script: Script) -> None:
 
 @scenario(Sign.FAILOVER, among=Among.REPLICAS)
 def returning_primary(script: Script) -> None:
-    """A primary is paused or cut off until it is replaced, and returns just as its successor dies."""
+    """A primary is paused or isolated until it is replaced, and returns just as its successor dies."""
     old = script.start([*script.any_of("pause", "partition"), *PARTITION], "leader")
     script.converge()
     script.maybe(LOAD, f"leader except {old}", writers=1, writes=30)
@@ -500,7 +502,7 @@ def returning_primary(script: Script) -> None:
 
 def _require_coordinators(script: Script, count: int) -> None:
     if _coordinators(script.context) < count:
-        raise Impossible(needs=f"{count} or more deciders on hosts of their own")
+        raise Impossible(needs=f"{count} or more coordinators (DCS servers or Sentinels) on separate hosts")
 
 
 def _outlast_failover(script: Script) -> None:
@@ -516,7 +518,7 @@ def _outlast_failover(script: Script) -> None:
 
 @scenario(Sign.HELD_SYNC, among=Among.ANY)
 def power_cut_in_sync(script: Script) -> None:
-    """The power fails everywhere while syncs wait, and the servers with the slow disks return first."""
+    """All hosts lose power during slow disk syncs, and the servers with the slow disks restart first."""
     slow = script.rng.choice(("followers", "followers", "leader" if script.context.primary else "majority-with-leader"))
     sync = script.rng.uniform(0.15, 0.3)
     disks = script.start(("disk-slow",), slow, delay_ms=script.ms(sync))
@@ -532,7 +534,7 @@ def power_cut_in_sync(script: Script) -> None:
 
 @scenario(Sign.RECOVERING, among=Among.ANY)
 def crash_in_recovery(script: Script) -> None:
-    """A server crashes again and again while it recovers, and at last its leader does."""
+    """A server crashes repeatedly while it recovers, and finally the leader crashes too."""
     victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
     script.converge()
     script.maybe(LOAD, "leader", writers=WRITERS, writes=300)
@@ -550,7 +552,7 @@ def crash_in_recovery(script: Script) -> None:
 
 @scenario(Sign.LONG_PARTITION, lasts_long=True, among=Among.ANY)
 def long_partition(script: Script) -> None:
-    """A silent cut lasts until TCP and the servers' retries have backed off, also in a fast run."""
+    """A partition lasts until TCP and the servers' retries have backed off, even with shortened timeouts."""
     targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
     script.start(("partition",), targets, shape)
     script.sleep(seconds=max(script.rng.uniform(*LONG_PARTITION_S), 3 * script.context.detect_s))
@@ -558,7 +560,7 @@ def long_partition(script: Script) -> None:
 
 @scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.ANY)
 def gray_failure(script: Script) -> None:
-    """One server or link half works for longer than the bound, beside a healthy majority."""
+    """One server or link is degraded for longer than the failover deadline, while a majority stays healthy."""
     gray = [template for template in templates.others() if _is_gray(template)]
     if not (template := next(templates.pool(script.rng, gray, script.context.independent_fault_types), None)):
         raise Impossible(("partition",))
@@ -572,7 +574,7 @@ def gray_failure(script: Script) -> None:
 
 @scenario(Sign.DNS_FAULT, introduces=DNS_FAULT_TYPES, among=Among.ANY)
 def dns_fault(script: Script) -> None:
-    """A name is wrong, or a server has moved, just when its peers have to connect again."""
+    """DNS lookups fail or a server changes its address, just when servers need to reconnect."""
     if not (faults := script.names.next()):
         raise Impossible(DNS_FAULT_TYPES)
     for fault in faults:
@@ -581,7 +583,7 @@ def dns_fault(script: Script) -> None:
 
 @scenario(Sign.MEMBER_CHANGE, introduces=MEMBERSHIP_FAULT_TYPES)
 def member_change(script: Script) -> None:
-    """A server joins or leaves while a fault strikes. An even number of voters is then split in half."""
+    """A server joins or leaves during a fault. If that leaves an even number of voters, they are split in half."""
     if not (faults := script.members.next()):
         raise Impossible(MEMBERSHIP_FAULT_TYPES)
     for fault in faults:
@@ -596,7 +598,7 @@ def member_change(script: Script) -> None:
 
 @scenario(Sign.CHANGE_AT_DEPOSED, introduces=MEMBERSHIP_FAULT_TYPES)
 def change_at_deposed_leader(script: Script) -> None:
-    """A cut-off leader is asked to change the members, while or after the others replace it."""
+    """An isolated leader receives a membership change, during or after the election of its successor."""
     old = _isolate_leader(script)
     script.sleep(script.rng.choice((0, script.rng.uniform(0, DETECTED))))
     if not (change := script.members.change()):
@@ -607,7 +609,7 @@ def change_at_deposed_leader(script: Script) -> None:
 
 @scenario(Sign.OVERLAPPING_CHANGES, introduces=MEMBERSHIP_FAULT_TYPES)
 def overlapping_changes(script: Script) -> None:
-    """A cut-off leader is asked for two removals at once, which together would make its side a majority."""
+    """An isolated leader is asked to remove two members at once, which would give its side a majority."""
     changes, left = script.context.changes, script.members.voters - 2
     old = _isolate_leader(script)
     removals = [script.start((REMOVE,), f"voter except {old}", via=f"{old}.1", min_voters=left) for _ in range(2)]
@@ -623,7 +625,7 @@ def overlapping_changes(script: Script) -> None:
 
 @scenario(introduces=tuple(name for name, fault_type in FAULT_TYPES.items() if fault_type.alone), among=Among.ANY)
 def damaged_data(script: Script) -> None:
-    """One server loses or damages its data, always the same one, so that the others keep a quorum with theirs."""
+    """One server's data is lost or corrupted. It is always the same server, so a quorum keeps intact data."""
     if not (template := next(script.damaging, None)):
         raise Impossible(SCENARIOS["damaged-data"].introduces)
     script.add(_pick_fault(script, template, DETECTED * script.context.timeout_s))

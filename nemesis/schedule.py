@@ -260,22 +260,31 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         for fault in self.faults:
             for key, word in (*(("targets", name) for name in _names(fault)), ("shape", fault.shape)):
                 if coordinators and not are_store and word == STORE_LEADER:
-                    message = f"{word} needs a store, and Sentinels have no standing leader; use sentinel, or a name"
+                    message = (
+                        f"{word} does not apply to Sentinels, which have no permanent leader; "
+                        "use sentinel or a host name"
+                    )
                     found.append(Mistake(fault.id, key, message))
                 elif not candidates and word in LEASE_TARGETS:
-                    message = f"{word} needs candidates for a lease, and this system has none"
+                    message = f"{word} only applies to candidates that compete for a lease, and this system has none"
                     found.append(Mistake(fault.id, key, message))
                 elif not (candidates or coordinators) and (word == FROM_STORE or word in STORE_TARGETS):
-                    message = f"{word} needs a store or Sentinels that decide who leads, and this run has none"
+                    message = f"{word} needs a lock service, a DCS or Sentinels, and this run has none"
                     found.append(Mistake(fault.id, key, message))
                 elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
-                    found.append(Mistake(fault.id, key, f"{word} needs a store, and these candidates have none"))
+                    found.append(
+                        Mistake(fault.id, key, f"{word} needs a lock service, and these candidates do not use one")
+                    )
         return found
 
     def unwatched(self, view: ClusterView) -> list[Mistake]:
         """A mistake for each fault that waits for an event of a service."""
         return [
-            Mistake(fault.id, "when", f"{fault.when.server} may be a service, and only servers report events")
+            Mistake(
+                fault.id,
+                "when",
+                f"{fault.when.server} could select a supporting service, but only servers report events",
+            )
             for fault in self.faults
             if fault.when and not set(view.services).isdisjoint(hosts_of(fault.when.server, view))
         ]
@@ -283,7 +292,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     def unknown_hosts(self, hosts: Collection[str]) -> list[Mistake]:
         """A mistake for each name in its targets that is none of these hosts."""
         return [
-            Mistake(fault.id, "targets", f"there is no host {host!r}; there are: {', '.join(hosts)}")
+            Mistake(fault.id, "targets", f"unknown host {host!r}; the hosts are: {', '.join(hosts)}")
             for fault in self.faults
             for host in map(target_lists.host_of, _names(fault))
             if host and host not in hosts
@@ -341,7 +350,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
                     hosts.setdefault(reason, []).append(host)
             ids = ", ".join(fault.id for fault in self.faults if fault.type == fault_type)
             refusals += [
-                f"{', '.join(names)} cannot do {fault_type} ({ids}): {reason}" for reason, names in hosts.items()
+                f"{', '.join(names)} cannot inject {fault_type} ({ids}): {reason}" for reason, names in hosts.items()
             ]
         return refusals
 
@@ -422,12 +431,12 @@ def read(path: Path) -> bytes:
         # A pipe is not waited for: it may never begin, or never end.
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                raise ScheduleError(f"{path}: not a file, so not a schedule")
+                raise ScheduleError(f"{path}: a schedule must be a regular file")
             text = file.read(BYTES_MAX + 1)
     except OSError as error:
         raise ScheduleError(f"{path}: {error.strerror}") from None
     if len(text) > BYTES_MAX:
-        raise ScheduleError(f"{path}: larger than {BYTES_MAX >> 20} MB, so not a schedule")
+        raise ScheduleError(f"{path}: the file is too large for a schedule (over {BYTES_MAX >> 20} MB)")
     return text
 
 
@@ -436,13 +445,13 @@ def decode(text: bytes | str, where: str) -> dict[str, Any]:
     try:
         document = json.loads(text)
     except (ValueError, RecursionError) as error:  # RecursionError: thousands of brackets
-        at = f", at line {error.lineno}, column {error.colno}" if isinstance(error, json.JSONDecodeError) else ""
-        raise ScheduleError(f"{where}: this is not JSON, so not a schedule{at}") from None
+        at = f" at line {error.lineno}, column {error.colno}" if isinstance(error, json.JSONDecodeError) else ""
+        raise ScheduleError(f"{where}: cannot read the schedule: invalid JSON{at}") from None
     if not isinstance(document, dict) or not isinstance(document.get("faults"), list):
-        raise ScheduleError(f'{where}: a schedule is an object with a list of "faults"')
+        raise ScheduleError(f'{where}: a schedule must be a JSON object with a "faults" list')
     schema = document.pop("schema", 1)
     if schema not in (1, SCHEMA, SCHEMA_WITH_CONDITIONS):
-        raise ScheduleError(f"{where}: schema: {schema!r} is not known; this program reads schemas 1 to 3")
+        raise ScheduleError(f"{where}: schema: unknown version {schema!r}; this release reads schema versions 1 to 3")
     renamed = _NAMES_OF_SCHEMA_1 if schema == 1 else {}
     return {renamed.get(name) or name: value for name, value in document.items()}
 
@@ -456,7 +465,7 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
     except (msgspec.ValidationError, _old_files.BothNames) as error:
         raise ScheduleError(f"{where}: {error}") from None
     except UnicodeEncodeError:
-        raise ScheduleError(f"{where}: a text in it has half of a character, such as \\ud800 alone") from None
+        raise ScheduleError(f"{where}: a string contains an unpaired Unicode surrogate, such as \\ud800") from None
     for index, fault in enumerate(schedule.faults):
         for mistake in fault_mistakes(fault):
             raise ScheduleError(f"{where}: faults[{index}] ({fault.id}): {mistake.field}: {mistake}")
@@ -473,13 +482,17 @@ def mistakes(schedule: Schedule) -> Iterator[Mistake]:
     lengths_s |= {f"waited_s: {name!r}": waited_s for name, waited_s in schedule.waited_s.items()}
     for key, number, least, most in ranges + [(key, s, 0, int(DURATION_MAX_S)) for key, s in lengths_s.items()]:
         if not least <= number <= most:
-            yield Mistake("", key, f"from {least} to {most}, not {number}")
+            yield Mistake("", key, f"must be between {least} and {most}, not {number}")
     if schedule.until not in ("", CONVERGED):
-        yield Mistake("", "until", f"there is no condition {schedule.until!r}; use {CONVERGED!r}")
+        yield Mistake("", "until", f"unknown condition {schedule.until!r}; use {CONVERGED!r}")
     if not 0 <= schedule.warm_up_s <= schedule.majority_at_s <= schedule.full_recovery_at_s <= schedule.duration_s:
-        yield Mistake("", "", "0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
+        yield Mistake(
+            "", "", "the phases must be in order: 0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s"
+        )
     elif schedule.until and not _ascending(schedule.majority_at_s, schedule.full_recovery_at_s, schedule.duration_s):
-        yield Mistake("", "until", "each recovery phase needs a length: majority_at_s < everyone_at_s < duration_s")
+        yield Mistake(
+            "", "until", "each recovery phase must last longer than 0 s: majority_at_s < everyone_at_s < duration_s"
+        )
     seen: dict[str, Fault] = {}
     conditional = schedule.conditional
     for fault in schedule.faults:
@@ -498,24 +511,24 @@ def _late_end(schedule: Schedule, fault: Fault, conditional: bool) -> Iterator[M
     else:
         key, end_s, phase, limit_s = "for_s", schedule.end_s(fault), "majority_at_s", schedule.majority_at_s
     if end_s > limit_s + 1e-6:
-        yield Mistake(fault.id, key, f"it lasts until {end_s:g} s, but has to be over by {phase}, {limit_s:g} s")
+        yield Mistake(fault.id, key, f"the fault lasts until {end_s:g} s, but must end by {phase} ({limit_s:g} s)")
     # What ends at the instant at which it begins would end first (`nemesis.timeline`).
     elif conditional and not _ascending(fault.at_s, schedule.end_s(fault)):
-        yield Mistake(fault.id, "", f"it has to start before its end, {schedule.end_s(fault):g} s")
+        yield Mistake(fault.id, "", f"the fault must start before it ends at {schedule.end_s(fault):g} s")
 
 
 def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
     """Why a reference to this fault means no server; empty if it may mean one."""
     if earlier is None:
-        return f"no fault {reference.fault} starts before it"
+        return f"no earlier fault has the id {reference.fault}"
     if not earlier.targets:
         return f"{earlier.id} has no targets"
     if len(FAULT_TYPES[earlier.type].parts(earlier, 3)) > 1:
-        return f"{earlier.id} is several faults in a row, which hit different servers"
+        return f"{earlier.id} is a sequence of faults on different servers, so it cannot be used as a target"
     terms = target_lists.parse(earlier.targets)
     terms *= 2 if earlier.type == ReplaceMember.name and ReplaceMember().takes_spare(earlier) else 1
     if reference.position > len(terms) and target_lists.one_each(terms) and "@" not in earlier.targets:
-        return f"{earlier.id} is aimed only at {earlier.targets}"
+        return f"{earlier.id} only targets {earlier.targets}"
     return ""
 
 

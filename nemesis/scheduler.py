@@ -442,7 +442,10 @@ class NemesisScheduler:
             return [invoke, *self._on_start_answers(active, answers, took_ns / 1e6)]
         if len(answers) == 1:
             return [invoke, Dispatch(resolved, START, answers)]
-        error = f"{join_names(list(answers))} reported it at once, and each cut its own links"
+        error = (
+            f"{join_names(list(answers))} reported the event at the same time, "
+            "and each applied the fault to its own links"
+        )
         return [invoke, self._start_op("info", active, error), *self._undo(active)]
 
     def _start(self, fault: Fault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
@@ -466,7 +469,7 @@ class NemesisScheduler:
             del self._active[resolved.fault.id]
             self._end_turn(resolved.fault)
             self._broken.pop(resolved.fault.id, None)
-            return [invoke, self._start_op("fail", active, refused or f"nobody to hit: {resolved.reason}")]
+            return [invoke, self._start_op("fail", active, refused or f"no server to target: {resolved.reason}")]
         return [invoke, Dispatch(resolved, START)]
 
     def _activate(self, resolved: ResolvedFault, event: tuple[str, int] | None) -> _ActiveFault:

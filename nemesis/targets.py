@@ -157,10 +157,10 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
     if view.candidates:
         target = ALIASES.get(target, target)
     if target in _VIEW_FIELDS and (server_meant := getattr(view, _VIEW_FIELDS[target])) in view.protected:
-        return Targets((), f"{target} ({server_meant}, which may never be hit)")
+        return Targets((), f"{target} ({server_meant}, which is protected by `never`)")
     candidates = [server for server in hosts_of(target, view) if server not in view.broken | view.protected]
     if not candidates:
-        return Targets((), f"{target} (every server is permanently broken, or may never be hit)")
+        return Targets((), f"{target} (every server has a permanent fault or is protected by `never`)")
     choose = WITH_A_LEASE.get(target, TARGETS[target]) if view.candidates else TARGETS[target]
     hosts, fallback = choose(view, candidates, rng)
     order = {server: index for index, server in enumerate((*view.servers, *candidates))}
@@ -174,13 +174,13 @@ def problem(targets: str) -> str:
     for name in target_lists.names(targets):
         if not (name in TARGETS or target_lists.host_of(name) or target_lists.reference_of(name)):
             return (
-                f"there is no target {name!r}; there are: {', '.join(TARGETS)}; "
-                "a host (n2, host:NAME); the servers of an earlier fault (@f1)"
+                f"unknown target {name!r}; use one of {', '.join(TARGETS)}, "
+                "a host (n2, host:NAME), or the targets of an earlier fault (@f1)"
             )
         if name == REPORTER:
-            return f"{REPORTER} has to stand alone"
+            return f"{REPORTER} cannot be combined with other targets"
     if any(term.preferred and term.name not in _ANY_ONE for term in target_lists.parse(targets)):
-        return f"only these targets have a choice, and can prefer a server: {', '.join(_ANY_ONE)}"
+        return f"`preferring` only works with these targets: {', '.join(_ANY_ONE)}"
     return ""
 
 
@@ -214,11 +214,11 @@ def _pick_name(name: str, view: ClusterView, excluded: set[str], rng: random.Ran
     """The servers of one word, host or reference, without the `excluded`."""
     if name not in TARGETS:
         hosts = tuple(host for host in _named(name, view) if host not in excluded and host not in view.protected)
-        return Targets(hosts, name if hosts else f"{name} (nobody, or a server that may not be hit)")
+        return Targets(hosts, name if hosts else f"{name} (no such server, or it is excluded or protected)")
     field = _VIEW_FIELDS.get(ALIASES.get(name, name) if view.candidates else name)
     is_meant = field and target_lists.one_each([target_lists.Term(name)]) and getattr(view, field) in excluded
     if is_meant or excluded.issuperset(hosts_of(name, view)):
-        return Targets((), f"{name} (nobody is left)")
+        return Targets((), f"{name} (no server is left)")
     return pick(name, msgspec.structs.replace(view, broken=view.broken | excluded), rng)
 
 
@@ -265,31 +265,31 @@ Choice = tuple[Sequence[str], str]
 
 
 def leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The established leader; if there is none, the one just elected, then any server that runs."""
+    """The current leader. If there is none, the newly elected server, or else a random running server."""
     if view.leader in candidates:
         return [str(view.leader)], ""
     if view.elected in candidates:
-        return [str(view.elected)], "nobody is established: the one just elected"
-    return _pick_one(view, candidates, rng), "nobody leads: a random one"
+        return [str(view.elected)], "no established leader: picked the newly elected server"
+    return _pick_one(view, candidates, rng), "no leader: picked a random server"
 
 
 def elected(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The server that most recently won a vote, whether established or not."""
+    """The winner of the latest election, even if a quorum has not acknowledged it yet."""
     if view.elected in candidates:
         return [str(view.elected)], ""
-    return leader(view, candidates, rng)[0], "nobody was just elected"
+    return leader(view, candidates, rng)[0], "no newly elected server"
 
 
 def previous_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The latest of those that were established before the current leader."""
+    """The server that was leader before the current leader."""
     for server in view.previous_leaders:
         if server in candidates and server != view.leader:
             return [server], ""
-    return _pick_one(view, candidates, rng), "nobody led before: a random one"
+    return _pick_one(view, candidates, rng), "no previous leader: picked a random server"
 
 
 def follower(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """One server that does not lead."""
+    """One random server other than the leader."""
     others = [server for server in candidates if server != view.leader]
     if not others:
         return _pick_one(view, candidates, rng), "only the leader is left"
@@ -297,24 +297,24 @@ def follower(view: ClusterView, candidates: Sequence[str], rng: random.Random) -
 
 
 def followers(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every server that does not lead."""
+    """All servers except the leader."""
     others = [server for server in candidates if server != view.leader]
     return (others, "") if others else (list(candidates), "only the leader is left")
 
 
 def majority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """A random smallest majority of the voters."""
+    """A bare majority of the voters, picked at random."""
     return _pick_voters(view, candidates, rng, view.majority, ())
 
 
 def majority_with_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """A smallest majority of the voters, the leader among them.  With deciders, the primary and a majority of them."""
+    """A bare majority that includes the leader. With a DCS or Sentinels: a majority of those, plus the primary."""
     first = leader(view, _members(view, candidates), rng)
     return _pick_voters(view, candidates, rng, view.majority, first[0])[0], first[1]
 
 
 def majority_without_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """A smallest majority of the voters, without the leader.  With deciders, the replicas and a majority of them."""
+    """A bare majority that excludes the leader. With a DCS or Sentinels: a majority of those, plus the replicas."""
     first = leader(view, _members(view, candidates), rng)
     others = [server for server in candidates if server not in first[0]]
     replicas = [server for server in others if view.coordinators and server not in view.coordinators]
@@ -322,44 +322,44 @@ def majority_without_leader(view: ClusterView, candidates: Sequence[str], rng: r
 
 
 def minority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """As many voters, at random, as may be missing while a majority is left."""
+    """As many voters as can fail without losing the quorum, picked at random."""
     return _pick_voters(view, candidates, rng, len(view.voters) - view.majority, ())
 
 
 def random_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """One server, any."""
+    """One random server."""
     return _pick_one(view, candidates, rng), ""
 
 
 def oldest(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The server that was started or stopped the longest ago: hit again and again, it is each server in turn."""
+    """The server that was least recently started or stopped. Repeated faults select each server in turn."""
     return next(([server] for server in view.by_age if server in candidates), _pick_one(view, candidates, rng)), ""
 
 
 def voter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """One voter, any."""
+    """One random voter."""
     voters = [server for server in candidates if server not in view.observers]
     return _pick_one(view, voters or candidates, rng), "" if voters else "no voter is left"
 
 
 def observer(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """One observer, any."""
+    """One random observer (a non-voting member)."""
     observers = [server for server in candidates if server in view.observers]
     return _pick_one(view, observers or candidates, rng), "" if observers else "no observer is left"
 
 
 def reporter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The server that reported the event that the fault waits for (`when`)."""
+    """The server that reported the event named in `when`."""
     return [server for server in candidates if server == view.reporter], ""
 
 
 def spare(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The next spare host that was never a member."""
+    """The next spare host that has never been a member."""
     return candidates[:1], ""
 
 
 def removed(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The server that was removed last."""
+    """The most recently removed server."""
     return candidates[:1], ""
 
 
@@ -369,20 +369,20 @@ def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random
 
 
 def working(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The candidate that acts; of several, the one that began last."""
+    """The candidate that is working as leader. If there are several, the one that started most recently."""
     if hosts := _first(view.working, candidates):
         return hosts, ""
     if hosts := _first(view.worked, [host for host in candidates if host not in view.down]):
-        return hosts, "nobody acts: the one that acted last"
-    return _pick_one(view, candidates, rng), "nobody acts: a random one"
+        return hosts, "no leader: picked the most recent leader"
+    return _pick_one(view, candidates, rng), "no leader: picked a random candidate"
 
 
 def waiting(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The candidate that has waited the longest for the lease, of those that run."""
+    """The running candidate that has waited longest for the lease."""
     if hosts := _first(view.waiting, candidates):
         return hosts, ""
     others = [host for host in candidates if host != view.holder]
-    return _pick_one(view, others, rng) if others else [], "nobody runs and waits"
+    return _pick_one(view, others, rng) if others else [], "no running candidate is waiting"
 
 
 def all_candidates(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
@@ -391,22 +391,22 @@ def all_candidates(view: ClusterView, candidates: Sequence[str], rng: random.Ran
 
 
 def store(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every server of the store."""
+    """Every server of the lock service or DCS."""
     return list(candidates), ""
 
 
 def sentinel(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """One Sentinel, any: another name for `voter`."""
+    """One random Sentinel (an alias for `voter`)."""
     return voter(view, candidates, rng)
 
 
 def sentinels(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every Sentinel: another name for `store`."""
+    """Every Sentinel (an alias for `store`)."""
     return store(view, candidates, rng)
 
 
 def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The leader of the store, or its only server."""
+    """The leader of the lock service or DCS, or its only server."""
     return leader(msgspec.structs.replace(view, leader=view.store_leader), candidates, rng)
 
 
@@ -414,7 +414,7 @@ def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.R
     """The candidate that acted before the acting one."""
     if hosts := _first(view.worked, [host for host in candidates if host != view.holder]):
         return hosts, ""
-    return _pick_one(view, candidates, rng), "nobody acted before: a random one"
+    return _pick_one(view, candidates, rng), "no previous leader: picked a random candidate"
 
 
 def _all_but_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:

@@ -31,16 +31,20 @@ def main(arguments: Optional[List[str]] = None) -> int:
 
 
 def _run(arguments: Optional[List[str]]) -> int:
-    parser = _Parser(prog="onethrone-node", description="An election server, wire-compatible with ZooKeeper 3.8.")
+    parser = _Parser(prog="onethrone-node", description="A leader election server, wire-compatible with ZooKeeper 3.8.")
     commands = parser.add_subparsers(dest="command", required=True, parser_class=_Parser)
     command = commands.add_parser("serve", help="run one server of the ensemble until SIGTERM")
-    command.add_argument("--config", required=True, metavar="FILE", help="ZooKeeper's zoo.cfg; myid is in its dataDir")
-    command.add_argument("--bug", default="", metavar="NAME", help="a planted bug: " + ", ".join(bugs.names()))
+    command.add_argument(
+        "--config", required=True, metavar="FILE", help="a ZooKeeper zoo.cfg; myid is read from its dataDir"
+    )
+    command.add_argument("--bug", default="", metavar="NAME", help="run with a planted bug: " + ", ".join(bugs.names()))
     command.add_argument("--events", metavar="FILE", help="append every state transition to this file, as JSON Lines")
-    command.add_argument("--journal", metavar="FILE", help="append every input of the core to this file")
+    command.add_argument(
+        "--journal", metavar="FILE", help="append every input to the protocol core to this file, for replay"
+    )
     options = parser.parse_args(arguments)
     if options.bug and options.bug not in bugs.names():
-        command.error("--bug: no bug is called %.60r; there are %s" % (options.bug, ", ".join(bugs.names())))
+        command.error("--bug: unknown planted bug %.60r; valid names: %s" % (options.bug, ", ".join(bugs.names())))
     try:
         config = load(options.config)
         server_class = bugs.load(options.bug) if options.bug else Server
@@ -50,7 +54,7 @@ def _run(arguments: Optional[List[str]]) -> int:
     except OSError as error:
         if error.filename is None:  # a write to a file that could be opened
             return _print_error(EXIT_DISK, "a write failed: %s" % error)
-        problem = "%s: %s; name a file that can be written" % (error.filename, error.strerror)
+        problem = "%s: %s; use a writable file" % (error.filename, error.strerror)
         return _print_error(EXIT_USAGE, problem)
 
 

@@ -82,11 +82,13 @@ def read(path: str) -> Dict[str, Property]:
         with open(path, "rb") as file:
             data = file.read(MAX_BYTES + 1)
     except OSError as error:
-        raise ConfigError(path, 0, "", error.strerror or str(error), "name a zoo.cfg that can be read") from None
+        raise ConfigError(path, 0, "", error.strerror or str(error), "give the path of a readable zoo.cfg") from None
     except ValueError:
-        raise ConfigError(path, 0, "", "this is not a path", "name a zoo.cfg that can be read") from None
+        raise ConfigError(path, 0, "", "this is not a valid path", "give the path of a readable zoo.cfg") from None
     if len(data) > MAX_BYTES:
-        raise ConfigError(path, 0, "", "it is longer than %d bytes" % MAX_BYTES, "name a zoo.cfg that can be read")
+        raise ConfigError(
+            path, 0, "", "the file is larger than %d bytes" % MAX_BYTES, "give the path of a readable zoo.cfg"
+        )
     return {entry.key: entry for entry in parse(data, path)}
 
 

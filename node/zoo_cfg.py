@@ -76,12 +76,12 @@ _NOT_SUPPORTED = " is not supported by this server"
 _NEED_SASL = ("quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl")
 _POSITIVE = ("tickTime", "initLimit", "syncLimit", "cnxTimeout")
 _IGNORED = {
-    "dataLogDir": "the transaction log lies in dataDir",
+    "dataLogDir": "the transaction log is always in dataDir",
     "clientPortListenBacklog": "the backlog is 128",
-    "connectToLearnerMasterLimit": "each dial of a leader lasts a second or a tick",
-    "localSessionsEnabled": "every session is a global one",
+    "connectToLearnerMasterLimit": "each attempt to connect to the leader lasts one second or one tick",
+    "localSessionsEnabled": "all sessions are global",
     "jvm.pause.monitor": "there is no JVM",
-    "version": "this server always says version 0",
+    "version": "this server always reports version 0",
 }
 """What this server does instead of what a key asks for."""
 
@@ -141,7 +141,10 @@ def _read_settings(path: str) -> Dict[str, Property]:
     for entry in properties.read(path).values():
         key = trim(entry.key)
         if key in settings:
-            raise entry.error("it is on line %d already, with other white space" % settings[key].line, "keep one")
+            raise entry.error(
+                "it is already set on line %d, with different whitespace" % settings[key].line,
+                "remove one of the two lines",
+            )
         settings[key] = entry
     return settings
 
@@ -168,29 +171,29 @@ def _parse_values(settings: Dict[str, Property]) -> Tuple[Dict[str, int], Dict[s
             for key, description in _UNSUPPORTED.items()
         },
         **{key: (flags.get(key), "quorum.auth.enableSasl is not true", "set it to false") for key in _NEED_SASL},
-        **{key: (ints.get(key, 1) < 1, "the value is below 1", "correct the value") for key in _POSITIVE},
-        "electionAlg": (ints.get("electionAlg", 3) != 3, "there is no election algorithm but 3", "leave the line out"),
+        **{key: (ints.get(key, 1) < 1, "the value must be at least 1", "correct the value") for key in _POSITIVE},
+        "electionAlg": (ints.get("electionAlg", 3) != 3, "only election algorithm 3 is supported", "remove the line"),
         "secureClientPort": (
             ints.get("secureClientPort"),
             "TLS on the client port" + _NOT_SUPPORTED,
-            "leave the line out",
+            "remove the line",
         ),
-        "secureClientPortAddress": (True, "TLS on the client port" + _NOT_SUPPORTED, "leave the line out"),
+        "secureClientPortAddress": (True, "TLS on the client port" + _NOT_SUPPORTED, "remove the line"),
         "observerMasterPort": (
             ints.get("observerMasterPort", 0) > 0,
             "a follower that serves observers" + _NOT_SUPPORTED,
-            "leave the line out, here and on the observers",
+            "remove the line, here and on the observers",
         ),
-        "oraclePath": (True, "the two-server oracle" + _NOT_SUPPORTED, "leave the line out"),
+        "oraclePath": (True, "the two-server oracle" + _NOT_SUPPORTED, "remove the line"),
     }.items():
         if is_wrong and key in settings:
             raise settings[key].error(problem, remedy)
     version = settings.get("version")
     if version is not None and not re.fullmatch("[+-]?0*[0-9a-fA-F]{1,15}", version.value):
-        raise version.error("%s is not a version" % quoted(version.value), "leave the line out")
+        raise version.error("%s is not a version" % quoted(version.value), "remove the line")
     role = settings.get("peerType")
     if role is not None and role.trimmed.lower() not in (PARTICIPANT, OBSERVER):
-        raise role.error("%s is not a type of server" % quoted(role.trimmed), "write participant or observer")
+        raise role.error("%s is not a server type" % quoted(role.trimmed), "write participant or observer")
     return ints, flags
 
 
@@ -208,15 +211,19 @@ def _notes(settings: Dict[str, Property]) -> Dict[str, str]:
         if key in _IGNORED:
             text = "is ignored: " + _IGNORED[key] if key not in _FLAGS or entry.flag() else ""
         elif key == "maxClientCnxns":
-            text = "" if 0 < entry.number() <= MAX_CLIENTS else "ends at %d: there are no more in all" % MAX_CLIENTS
+            text = (
+                ""
+                if 0 < entry.number() <= MAX_CLIENTS
+                else "is capped at %d, this server's limit for all clients together" % MAX_CLIENTS
+            )
         elif key == "syncEnabled":
             text = "" if entry.flag() else "is ignored: an observer stores what the leader sends"
         elif key.startswith("metricsProvider."):
-            text = "is ignored: there are no metrics but those of mntr"
+            text = "is ignored: metrics are only available through mntr"
         elif key in _SYSTEM_INTS and _system_int(entry) is None:
-            text = "is ignored: %s is not a number that ZooKeeper reads here" % quoted(entry.trimmed)
+            text = "is ignored: %s is not a number that ZooKeeper accepts here" % quoted(entry.trimmed)
         elif key not in known_keys and not key.startswith(("server.", "group", "weight")):
-            text = "is not known to this server, and ignored"
+            text = "is unknown to this server, and is ignored"
         if text:
             notes[key] = "%s:%d: %s %s" % (printable(entry.file), entry.line, printable(key) or "the empty key", text)
     return notes
@@ -248,20 +255,24 @@ def _dynamic_lines(dynamic: Property, path: str, settings: Dict[str, Property]) 
     """The properties of the dynamic file.  With it, the servers and their groups may not be in the static one."""
     for key, entry in settings.items():
         if key.startswith(("server.", "group", "weight")):
-            raise entry.error("there is a dynamicConfigFile, and this line is not in it", "move the line there")
+            raise entry.error("this line belongs in the dynamicConfigFile", "move the line there")
     try:
         lines = list(properties.read(dynamic.trimmed).values())
     except ConfigError as error:
         if error.line:
             raise
         raise dynamic.error(
-            "%s: %s" % (printable(dynamic.trimmed), error.problem), "name a file that can be read"
+            "%s: %s" % (printable(dynamic.trimmed), error.problem), "give the path of a readable file"
         ) from None
     for entry in lines:
         if trim(entry.key) == "version":
-            raise entry.error("a dynamic file has no version inside", "remove the line; its name ends with the version")
+            raise entry.error(
+                "a dynamic file must not contain a version", "remove the line; the version is the end of the file name"
+            )
         if not trim(entry.key).startswith(("server.", "group", "weight")):
-            raise entry.error("a dynamic file has servers, groups and weights only", "move the line to %s" % path)
+            raise entry.error(
+                "a dynamic file may only contain servers, groups and weights", "move the line to %s" % path
+            )
     if os.path.exists(path + ".dynamic.next"):
         problem = "a reconfiguration was started, which is not supported by this server"
         raise ConfigError(path + ".dynamic.next", 0, "", problem, "finish it with ZooKeeper, or remove the file")
@@ -297,7 +308,7 @@ def _check_standalone(members: Tuple[Member, ...], standalone_enabled: bool, lin
     participants = [member for member in members if member.role == PARTICIPANT]
     if standalone_enabled and len(participants) == 1 and len(members) > 1:
         entry = next(line for line in lines if line.key.startswith("server."))
-        raise entry.error("there is one participant, and observers", "write standaloneEnabled=false")
+        raise entry.error("observers are configured with only one participant", "write standaloneEnabled=false")
 
 
 def _parse_member(sid: int, entry: Property) -> Member:
@@ -305,7 +316,7 @@ def _parse_member(sid: int, entry: Property) -> Member:
     sections = split(entry.value, ";")
     servers = split(sections[0], "|") if sections else []
     if len(servers) > 1:
-        raise entry.error("several addresses for a server are not supported by this server", "keep one address")
+        raise entry.error("multiple addresses per server are not supported", "keep one address")
     parts = _host_and_ports(servers[0]) if servers else None
     if parts is None or not 3 <= len(parts) <= 4 or len(sections) > 2:
         raise entry.error("%s is not host:quorumPort:electionPort[:role]" % quoted(entry.value), remedy)
@@ -316,7 +327,7 @@ def _parse_member(sid: int, entry: Property) -> Member:
         raise entry.error("quorum port and election port are both %d" % quorum_port, "give them different numbers")
     role = trim(parts[3]).lower() if len(parts) == 4 else PARTICIPANT
     if role not in (PARTICIPANT, OBSERVER):
-        raise entry.error("role %s" % quoted(parts[3]), "write participant or observer")
+        raise entry.error("unknown role %s" % quoted(parts[3]), "write participant or observer")
     client = None
     if len(sections) == 2:
         client_parts = _host_and_ports(sections[1])
@@ -345,7 +356,7 @@ def _groups(
             sid = number(text, LONG)
             if sid not in participants or sid is None:
                 remedy = "write ids of server.N lines, joined by :"
-                raise entry.error("%s is the id of no participant" % quoted(text), remedy)
+                raise entry.error("%s is not the id of a participant" % quoted(text), remedy)
             if sid in group_of:
                 raise entry.error("server %d is in two groups, or twice in one" % sid, "keep it in one group")
             group_of[sid] = group
@@ -381,14 +392,16 @@ def _client_address(settings: Dict[str, Property], ints: Dict[str, int], me: Mem
         name = name[1:-1]
     if host is not None and (not name or not name.isprintable() or " " in name):
         raise host.error(
-            "%s is not the name or address of a host" % quoted(name), "leave the line out to listen on all"
+            "%s is not the name or address of a host" % quoted(name), "remove the line to listen on all addresses"
         )
     if me.client is None:
         return (name, number_)
     if me.client[1] != number_:
-        raise port.error("server.%d says client port %d" % (me.sid, me.client[1]), "keep one of the two")
+        raise port.error("server.%d already sets the client port to %d" % (me.sid, me.client[1]), "keep one of the two")
     if host is not None and _address(name) not in (_address("0.0.0.0"), _address("::"), _address(me.client[0])):
-        raise host.error("server.%d says client address %s" % (me.sid, printable(me.client[0])), "keep one of the two")
+        raise host.error(
+            "server.%d already sets the client address to %s" % (me.sid, printable(me.client[0])), "keep one of the two"
+        )
     return me.client
 
 
@@ -409,7 +422,7 @@ def _read_myid(data_dir: str) -> int:
     except OSError as error:
         raise ConfigError(path, 0, "", error.strerror or str(error), remedy) from None
     except ValueError:
-        raise ConfigError(path, 0, "", "this is not a path", "correct dataDir") from None
+        raise ConfigError(path, 0, "", "this is not a valid path", "correct dataDir") from None
     sid = number(text, LONG)
     if sid is None or not 0 <= sid <= _MAX_SID:
         raise ConfigError(path, 1, "", "%s is not a server id" % quoted(text), "write the number alone, without spaces")

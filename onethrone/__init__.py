@@ -10,13 +10,13 @@ The names in `__all__` are public (docs/api.md), and so are these modules:
 | module | import it to |
 |---|---|
 | `onethrone.systems` | write a plug-in for the system that you want to test |
-| `onethrone.hosts` | write a plug-in that creates a new kind of host |
-| `onethrone.on_host` | find your server from a script of a system file |
+| `onethrone.hosts` | write a plug-in that creates a new type of host |
+| `onethrone.on_host` | find your server's process from a script that a system file runs |
 | `onethrone.testing` | run a failing case that `onethrone shrink` saved as a test |
 | `onethrone.errors` | raise or catch Onethrone's errors |
 
 `onethrone.harness`, `onethrone.nemesis`, `onethrone.checker` and `onethrone.node` are the four folders at the top of
-the repository.  They are internal, and may change in any release.
+the repository. They are internal, and may change in any release.
 
 PYTEST_DONT_REWRITE: otherwise pytest warns if a program imports this package before it calls `pytest.main`.
 """

@@ -150,9 +150,9 @@ class Clusters:
         self.sharing = request, fixture  # before anything can fail, because pytest caches errors too
         if not request.is_shared:
             raise UsageError(
-                f"{SHARED} needs a cluster that tests share",
+                f"{SHARED} needs a cluster that is shared between tests",
                 where=item.nodeid,
-                remedy='Add scope="module" to the marker `onethrone`.',
+                remedy='Add scope="module" to the `onethrone` marker.',
             )
         with self.running(request, item) as self.shared_use:
             yield self.shared_use.cluster
@@ -180,7 +180,7 @@ class Clusters:
         """Start a cluster, and close it when the block ends.  Raises UsageError if nothing describes one."""
         if not (item.get_closest_marker("onethrone") or "system" in request.options):
             raise UsageError(
-                "this test asks for a cluster, but has no marker that describes it",
+                "this test uses a cluster, but has no `onethrone` marker that describes it",
                 where=item.nodeid,
                 remedy='Add @pytest.mark.onethrone(system=..., hosts="lab:3"), or set the ini key onethrone_system.',
             )
@@ -246,7 +246,7 @@ class Clusters:
                 verdict.untestable.sentence,
                 verdict.fault_impact_text,
             )
-            held = " ".join(filter(None, ["No promise was violated.", *facts]))
+            held = " ".join(filter(None, ["No guarantee was violated.", *facts]))
             state.verdict = run.summary if run.valid is False or run.warnings else held
             use.violated = run.valid is False
             self.report_inconclusive(use, run)
@@ -411,7 +411,9 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
         for marker in reversed([marker for marker in node.own_markers if marker.name == "onethrone"]):
             if len(marker.args) + ("system" in marker.kwargs) > 1:
                 remedy = 'Write onethrone(system=..., hosts="lab:3").'
-                raise UsageError("only the system can be given without a keyword", where=node.nodeid, remedy=remedy)
+                raise UsageError(
+                    "the marker takes only one positional argument, the system", where=node.nodeid, remedy=remedy
+                )
             options |= dict(zip(["system"], marker.args, strict=False)) | _old_api.current_keywords(
                 "run", marker.kwargs
             )
@@ -424,7 +426,7 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
     options = _with_defaults(options, defaults)
     scope = options.pop("scope", "function")
     if scope not in tuple(SCOPES):
-        raise UsageError(f"there is no scope {scope!r}", where=item.nodeid, remedy=f"Use one of: {', '.join(SCOPES)}.")
+        raise UsageError(f"unknown scope {scope!r}", where=item.nodeid, remedy=f"Use one of: {', '.join(SCOPES)}.")
     return scope, {name: value for name, value in options.items() if value is not None or name not in KEYWORDS}
 
 
@@ -472,7 +474,7 @@ def _number(config: pytest.Config, name: str, text: str) -> int:
 def _fails_inconclusive(config: pytest.Config) -> bool:
     choice = _setting(config, "inconclusive") or "warn"
     if choice not in ("warn", "fail"):
-        raise UsageError(f"{choice!r} is neither warn nor fail", where=_where(config, "inconclusive"))
+        raise UsageError(f"must be warn or fail, not {choice!r}", where=_where(config, "inconclusive"))
     return choice == "fail"
 
 

@@ -1,4 +1,4 @@
-"""Run, simulate and judge from Python.  Import these names from `onethrone` itself.
+"""Run, simulate and check clusters from Python. Import these names directly from `onethrone`.
 
 Example:
     ```python
@@ -80,12 +80,12 @@ class _Inconclusive(str):
 
 
 class Run:
-    """A run that is over, and its verdict.  You get one from `run`, `simulate`, `check`, `load` and `Cluster.result`.
+    """A finished run and its verdict. `run`, `simulate`, `check`, `load` and `Cluster.result` return one.
 
-    You can give it wherever a run's path is needed, as in `check(run)` or `schedule=run`.
+    You can pass it wherever a run's path is expected, as in `check(run)` or `schedule=run`.
 
     Attributes:
-        folder: The run's folder, as an absolute path.
+        folder: The absolute path of the run's folder.
     """
 
     def __init__(self, path: Path, verdict: checker.Verdict) -> None:
@@ -93,7 +93,7 @@ class Run:
 
         Args:
             path: A run's folder, or a history file.
-            verdict: The verdict on it, in an internal format.
+            verdict: The run's verdict, in an internal format.
         """
         self._path = path.resolve()
         self.folder = self._path if self._path.is_dir() else self._path.parent
@@ -107,7 +107,10 @@ class Run:
 
     @property
     def valid(self) -> Valid:
-        """True, False if a promise was violated, or "unknown".  Only True is true, so `assert run.valid` is safe."""
+        """True if the run passed, False if it failed, or "unknown" if it was inconclusive.
+
+        The string "unknown" is falsy here, so `assert run.valid` succeeds only for a run that passed.
+        """
         valid = self.verdict.valid
         return valid if isinstance(valid, bool) else cast(Valid, _Inconclusive(valid))
 
@@ -118,17 +121,17 @@ class Run:
 
     @property
     def failovers(self) -> int | None:
-        """How often a fault took the leader away and another took over, under a bound.  None in older verdicts."""
+        """The number of failovers that a fault caused and that had a deadline. None for runs of older releases."""
         return self.verdict.failovers
 
     @property
     def seed(self) -> int | None:
-        """The run's seed; None if its history names none."""
+        """The run's random seed, or None if its history does not record one."""
         return cast("int | None", self.verdict.run.get("seed"))
 
     @property
     def report(self) -> Path | None:
-        """The HTML report; None if the folder has none."""
+        """The path of the HTML report, or None if there is no report."""
         return report if (report := report_path(self._path)).is_file() else None
 
     @property
@@ -138,70 +141,71 @@ class Run:
 
     @cached_property
     def violations(self) -> list[Violation]:
-        """The violations, worst first, as the report numbers them; at most 100 of each promise."""
+        """The violations, most severe first, in the same order as in the report. At most 100 per guarantee."""
         return with_ops(self.verdict.worst_first, self.ops())
 
     @cached_property
     def fault_impact(self) -> list[Violation]:
-        """What faults did by changing a server's data, by time.  None of it is held against the system."""
+        """The consequences of faults that changed a server's data, in time order. They do not fail the run."""
         return with_ops(self.verdict.fault_impact, self.ops())
 
     @property
     def inconclusive(self) -> list[Reason]:
-        """Why the verdict is unknown, or would be if no promise had been violated."""
+        """The reasons why the run is inconclusive, or would be if it had not failed."""
         return list(self.verdict.inconclusive)
 
     @property
     def warnings(self) -> list[Reason]:
-        """The reasons of `inconclusive`, less those that only say what the run did not try, such as `no-fault`."""
+        """The reasons in `inconclusive`, except those that only mean something was not tried, such as `no-fault`."""
         return [reason for reason in self.verdict.inconclusive if reason.code not in _NOT_TRIED]
 
     @property
     def untested(self) -> list[str]:
-        """The names of the promises that the run never put to the test.  They neither held nor broke."""
+        """The names of the guarantees that the run never exercised, so they neither passed nor failed."""
         return [result.name for result in self.verdict.results if result.checked and not result.tested]
 
     @property
     def longest_without_leader_s(self) -> float | None:
-        """The longest outage between the first leader and the shutdown; None if there never was a leader."""
+        """The longest time without a leader after the first election. None if there never was a leader."""
         return self.verdict.longest.leaderless_s
 
     @property
     def longest_without_write_s(self) -> float | None:
-        """The longest time without an acknowledged write, in the same span; None if no client wrote."""
+        """The longest time without an acknowledged write after the first election. None if no client wrote."""
         return self.verdict.longest.without_write_s
 
     @property
     def boot_s(self) -> float | None:
-        """The time from the first start until the first leader; None if there never was one."""
+        """The time from the first server's start to the first leader. None if there never was a leader."""
         return self.verdict.longest.boot_s
 
     @cached_property
     def elections(self) -> list[LeaderChange]:
-        """Every change of leader, by time.  The first is the election at the start."""
+        """Every leader change, in time order, starting with the initial election."""
         return leader_changes(op for op in self.ops() if not op.custom)
 
     def ops(self) -> Iterator[Op]:
-        """Read the history, without holding it in memory.
+        """Read the run's history one op at a time, without loading it all into memory.
 
         Yields:
-            Each op, in the order of `Op.index`.  Reports of hosts arrive late, so sort by `Op.time` if you need to.
+            Each op, ordered by `Op.index`. Reports from hosts arrive with a delay, so sort by `Op.time` if you need
+            time order.
 
         Raises:
-            UsageError: The history is gone, or damaged.
+            UsageError: The history is missing or corrupt.
         """
         with _as_usage_errors():
             yield from unprefixed(history.read(self._path))
 
     def write_ci_files(self, *, junit: StrPath | None = None, summary: StrPath | None = None) -> None:
-        """Write what `--junit` and `--summary` write.
+        """Write result files for CI, like the options `--junit` and `--summary`.
 
         Args:
-            junit: The file for JUnit XML, which is replaced.
-            summary: The file for a summary in Markdown, which is appended to.
+            junit: Write JUnit XML to this file, replacing its contents.
+            summary: Append a Markdown summary to this file.
 
         Raises:
-            UsageError: A file cannot be written, or the history is gone.
+            UsageError: A file cannot be written, or the history is missing.
         """
         from onethrone.harness.report.outputs.ci_files import CiFiles
 
@@ -211,19 +215,19 @@ class Run:
 
 
 def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
-    """Run a cluster on hosts, inject faults, and judge the history, as `onethrone run` does.
+    """Start a cluster, inject faults, and check the result, like `onethrone run`.
 
     Args:
-        system: The system under test, such as "etcd".  Default: that of the plan, or our own server.
-        options: The other keywords of `Options`.
+        system: The system under test, such as "etcd". Default: the plan's system, or the built-in server.
+        options: Any other keyword of `Options`.
 
     Returns:
-        The run, whatever its verdict.
+        The finished run, whether or not it passed.
 
     Raises:
-        UsageError: An option is wrong, or the hosts cannot do what is asked.
-        HarnessError: A host could not be healed, or the run could not be finished and shows no violation.
-        KeyboardInterrupt: After Ctrl-C, once the hosts are healed and the history so far is judged.
+        UsageError: An option is invalid, or the hosts do not support what you asked for.
+        HarnessError: A host could not be healed, or the run could not finish and found no violation.
+        KeyboardInterrupt: You pressed Ctrl-C. The hosts are healed and the partial run is checked first.
     """
     from onethrone.harness.runs.run import execute
 
@@ -236,7 +240,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
             progress.log(Message(notice).spelled(as_keyword))
         resources.enter_context(reserved(host_spec(plan.hosts), progress.log, os.getpid()))
         outcome = execute(plan, results_of(given).absolute(), progress, keep=bool(given.get("keep")))
-    where = f"The run so far is in {outcome.folder.path}."
+    where = f"Partial results are in {outcome.folder.path}."
     if outcome.interrupted:
         raise KeyboardInterrupt(" ".join(filter(None, [where, outcome.repair])))
     if outcome.repair or outcome.exit_code == exit_codes.HARNESS_FAILED:
@@ -279,26 +283,28 @@ def simulate(
     results: StrPath = "results",
     name: str = "simulated",
 ) -> Run:
-    """Run our own election server in the simulator, as `onethrone simulate --seed N` does.
+    """Run the built-in server in the simulator, like `onethrone simulate --seed N`.
 
-    It needs no hosts, and the same arguments give the same history.
+    This needs no hosts, and the same arguments always produce the same history.
 
     Args:
-        seed: Decides everything that happens.  Default: that of the simulated run in `schedule`, or a new one.
-        servers: The number of servers.  Default: the schedule's, or 5.
-        observers: Make the last N servers observers.  Default: the seed decides.
-        bug: A bug to plant in every server (`onethrone list bugs`); "none" leaves out that of the run in `schedule`.
-        time_limit_s: The length of a drawn schedule, in simulated seconds.  Default: 60.
-        schedule: The faults, as for `run`.  Default: drawn from the seed.
-        repeat: "times" repeats a run's schedule by the times that it took.
-        results: The folder that holds all runs.
-        name: The name of the run's folder in it.
+        seed: The random seed, which determines everything that happens. Default: the seed of the simulated run in
+            `schedule`, or a new seed.
+        servers: The number of servers. Default: the number in the schedule, or 5.
+        observers: Make the last N servers non-voting observers. Default: depends on the seed.
+        bug: A bug to plant in every server (see `onethrone list bugs`). "none" removes the bug from the run that
+            `schedule` repeats.
+        time_limit_s: The length of a generated schedule, in simulated seconds. Default: 60.
+        schedule: The faults to inject, as for `run`. Default: generated from the seed.
+        repeat: Pass "times" to reuse the wait times that a run recorded, instead of waiting for recovery again.
+        results: The folder in which runs are saved.
+        name: The subfolder of `results` for this run.
 
     Returns:
-        The run, whatever its verdict.
+        The finished run, whether or not it passed.
 
     Raises:
-        UsageError: An argument is wrong, or the schedule is of a run of another system.
+        UsageError: An argument is invalid, or the schedule comes from a run of another system.
     """
     check_keywords(locals(), _SimulationOptions)
     from onethrone.harness.simulator.parameters import generate_parameters
@@ -307,7 +313,7 @@ def simulate(
     from onethrone.harness.simulator.source_run import DURATION_MAX_S, SourceRun, load_source_run
 
     if (time_limit_s or 0) > DURATION_MAX_S:
-        raise UsageError(f"at most {DURATION_MAX_S:.0f} simulated seconds", where="time_limit_s")
+        raise UsageError(f"must be at most {DURATION_MAX_S:.0f} simulated seconds", where="time_limit_s")
     with as_library(), contextlib.ExitStack() as resources:
         if isinstance(schedule, str | PathLike):
             source = load_source_run(run_path(Path(schedule)), repeat)
@@ -319,7 +325,7 @@ def simulate(
             raise UsageError(
                 "there is no schedule to repeat",
                 where="repeat",
-                remedy=Message("Give a run with ", Option("schedule"), "."),
+                remedy=Message("Pass a run with ", Option("schedule"), "."),
             )
         if seed is None:
             seed = random.SystemRandom().randint(0, SEED_MAX) if source.seed is None else source.seed
@@ -335,18 +341,19 @@ def simulate(
 
 
 def check(path: StrPath, *, guarantees: Sequence[GuaranteeFunction | str] = (), trust: bool = False) -> Run:
-    """Judge a run's history again, as `onethrone check` does.  The run's files stay as they are.
+    """Check a saved run again, like `onethrone check`. The run's files are not modified.
 
     Args:
-        path: A run's folder, a pack, or a history file.  A pack is unpacked beside its file.
-        guarantees: Custom promises, beside those that the run had.  One replaces the run's of the same name.
-        trust: Load the run's custom promises even if you did not make it here.
+        path: A run's folder, a pack, or a history file. A pack is unpacked next to its zip file.
+        guarantees: Custom guarantees to check in addition to the run's own. If the run has one with the same name,
+            yours replaces it.
+        trust: Load the run's custom guarantees even if the run is untrusted, which executes their code.
 
     Returns:
         The run, with the new verdict.
 
     Raises:
-        UsageError: There is no history at `path`, or it is damaged, or one of `guarantees` cannot be loaded.
+        UsageError: The history at `path` is missing or corrupt, or one of `guarantees` cannot be loaded.
     """
     check_keywords({"guarantees": guarantees, "trust": trust}, Options)
     with as_library():
@@ -366,28 +373,29 @@ def import_logs(
     results: StrPath = "results",
     name: str = "incident",
 ) -> Run:
-    """Make a run from the logs of an incident, as `onethrone import` does.
+    """Create a run from the logs of an incident, like `onethrone import`.
 
     Args:
-        logs: Files or folders.  Write "NAME=PATH" to name the server that wrote one.
-        system: The name of their system, or its TOML file.  Default: recognize it.
-        zone: The zone of times that state none, such as "Asia/Tokyo" or "+09:00".  Default: UTC.
-        year: The year in which the logs begin, if they state none.  Default: the latest possible.
-        since: Leave out everything before this time, such as "2031-03-04 10:20".
-        until: Leave out everything after this time.
-        results: The folder that holds all runs.
-        name: The name of the run's folder in it.
+        logs: Log files or folders. Write "NAME=PATH" to name the server that wrote a log.
+        system: The name or TOML file of the system that wrote the logs. Default: detected automatically.
+        zone: The time zone for timestamps that have none, such as "Asia/Tokyo" or "+09:00". Default: UTC.
+        year: The year in which the logs begin, if their timestamps have none. Default: the most recent possible.
+        since: Ignore everything before this time, such as "2031-03-04 10:20".
+        until: Ignore everything after this time.
+        results: The folder in which runs are saved.
+        name: The subfolder of `results` for this run.
 
     Returns:
-        The run.  It is invalid if two leaders shared an epoch, and otherwise unknown: logs cannot prove a run valid.
+        The run. It fails if two servers were leader in the same epoch. Otherwise it is inconclusive, because logs
+        cannot prove that nothing went wrong.
 
     Raises:
-        UsageError: An argument is wrong, a log cannot be read, or no line is about an election.
+        UsageError: An argument is invalid, a log cannot be read, or the logs contain nothing about elections.
     """
     keywords = {key: value for key, value in locals().items() if key != "logs"}
     check_keywords(keywords, _ImportOptions)
     if not logs or not all(isinstance(log, str | PathLike) for log in logs):
-        raise UsageError("give one or more paths, each as an argument of its own", where="logs")
+        raise UsageError("pass one or more paths, each as a separate argument", where="logs")
     from onethrone.harness.importer import run as importer
 
     named = None if system is None else os.fspath(system)
@@ -398,16 +406,16 @@ def import_logs(
 
 
 def load(path: StrPath) -> Run:
-    """Read a run with the verdict that it got at the time.  This runs no code from its folder, even if you made it.
+    """Load a saved run with its original verdict. This never executes code from the run's folder.
 
     Args:
-        path: A run's folder, or a pack.  If it has no verdict in today's format, its history is judged now.
+        path: A run's folder, or a pack. If it has no verdict in the current format, its history is checked now.
 
     Returns:
         The run.
 
     Raises:
-        UsageError: There is no run at `path`, or it is damaged.
+        UsageError: The run at `path` is missing or corrupt.
     """
     with as_library():
         located = run_path(Path(path))

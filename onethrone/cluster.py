@@ -7,7 +7,7 @@
         with cluster.partition(old):
             cluster.wait_for_leader(other_than=old)
 
-Whatever you do is an ordinary run, which is judged when the block ends.  See docs/api.md.
+Everything that you do is recorded as an ordinary run, which is checked when the `with` block ends. See docs/api.md.
 """
 
 from __future__ import annotations
@@ -57,12 +57,13 @@ TIMEOUT_MAX_S = 86_400
 
 @synonyms.with_terms
 class Status(NamedTuple):
-    """What a host's server last reported.
+    """The state that a server last reported.
 
     Attributes:
-        role: "leader", "follower", "observer", "elected" (not yet established), "looking", "paused", "down",
-            "spare", "removed" or "unknown".  A candidate for a lease is "acting" or "waiting".
-        epoch: Its epoch, also called `term`; None if it has reported none, or is in several groups.
+        role: "leader", "follower", "observer", "elected" (won, but not yet acknowledged by a quorum), "looking",
+            "paused", "down", "spare", "removed" or "unknown". In a lock test, a candidate is "acting" while it works
+            as leader, and "waiting" otherwise.
+        epoch: The server's epoch, also available as `term`. None if it has not reported one, or is in several groups.
     """
 
     role: str
@@ -70,30 +71,30 @@ class Status(NamedTuple):
 
 
 class Fault:
-    """A fault or a storm that has begun.  As a context manager, it ends with its block.
+    """An active fault, or the stream of faults from `random_faults`. In a `with` block, it is healed on exit.
 
     Attributes:
-        id: Its name in the history and the report, such as "f1".  Empty for a storm.
-        hosts: The hosts that it was aimed at.  Empty for a storm.
+        id: The fault's ID in the history and the report, such as "f1". Empty for `random_faults`.
+        hosts: The hosts that the fault targets. Empty for `random_faults`.
     """
 
     def __init__(self, undo: Callable[[bool], None], id: str = "", hosts: Iterable[str] = ()) -> None:
-        """Only a `Cluster` creates faults.
+        """Do not call this directly. The methods of `Cluster` create faults.
 
         Args:
-            undo: Ends the fault; at once if its argument is true.
-            id: Its name.
-            hosts: Its targets.
+            undo: A function that ends the fault, immediately if its argument is true.
+            id: The fault's ID.
+            hosts: The hosts that the fault targets.
         """
         self._undo = undo
         self.id = id
         self.hosts = tuple(hosts)
 
     def __repr__(self) -> str:
-        return f"<Fault {self.id} of {', '.join(self.hosts)}>" if self.id else "<Fault: a storm>"
+        return f"<Fault {self.id} of {', '.join(self.hosts)}>" if self.id else "<Fault: random faults>"
 
     def heal(self) -> None:
-        """End it, unless it is over.  Returns when the hosts have verified that.  Raises HarnessError."""
+        """End the fault if it is still active, and wait until the hosts confirm that. Raises HarnessError."""
         self._undo(False)
 
     def __enter__(self) -> Self:
@@ -105,17 +106,17 @@ class Fault:
 
 
 class Cluster:
-    """Servers on hosts, with a leader.  As a context manager, it calls `start` and `close`.
+    """A running cluster that your test controls. In a `with` block, `start` and `close` are called for you.
 
-    Any thread may call its methods.  They raise UsageError for wrong use, HarnessError if a host or the controller
-    fails, and WaitTimeout if a wait runs out.  A `timeout_s` defaults to what the system's bounds allow.  A `group`
-    is the name or label of one of many groups, such as a stream of NATS.
+    All methods are thread-safe. They raise UsageError for invalid arguments, HarnessError if a host or Onethrone's
+    controller process fails, and WaitTimeout if a wait times out. The default `timeout_s` follows from the system's
+    deadlines. For systems that elect a leader per group, such as NATS with its streams, `group` is a group's name or
+    label.
 
     Args:
-        system: The system under test.  Default: Onethrone's own server.
-        options: See `Options`.  `faults` names the faults that need preparation before the servers start,
-            `spares` is the number of hosts for servers that join, and `workload=None` turns the system's usual clients
-            off.
+        system: The system under test. Default: the built-in server.
+        options: See `Options`. Use `faults` to name the fault types that need setup before the servers start,
+            `spares` to reserve hosts for new members, and `workload=None` to turn off the built-in clients.
     """
 
     def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None:
@@ -141,13 +142,13 @@ class Cluster:
     # ---- start and end -----------------------------------------------------------------------------------------------
 
     def start(self) -> Self:
-        """Make or connect to the hosts, start the servers, and wait until they have a leader.
+        """Create or connect to the hosts, start the servers, and wait until they have elected a leader.
 
         Returns:
             This cluster.
         """
         if self._proxy is not None:
-            raise UsageError("a cluster can be started only once", remedy="Make a new Cluster.")
+            raise UsageError("a cluster can be started only once", remedy="Create a new Cluster.")
         with api.as_library():
             options, custom_code = _without_custom_code(self._options)
         paths = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
@@ -187,14 +188,14 @@ class Cluster:
         return True
 
     def close(self, error: BaseException | None = None) -> None:
-        """Heal the cluster, let it converge, stop it, and judge its history.  Later calls do nothing.
+        """Heal all faults, wait for the cluster to recover, stop it, and check the run. Further calls do nothing.
 
         Args:
-            error: An exception that is on its way.  What would be raised becomes a note of it.  After Ctrl-C, the
-                cluster gets no time to converge.
+            error: An exception that is already propagating. Any new error is added to it as a note instead of being
+                raised. If it is a KeyboardInterrupt, the cluster is stopped without waiting for recovery.
 
         Raises:
-            GuaranteeViolated: There are violations that `check` has not raised yet.
+            GuaranteeViolated: There are violations that `check` has not already raised.
             HarnessError: The run did not finish, or a host could not be healed.
         """
         if self._proxy is None or self._is_closed or self._proxy.is_inherited:
@@ -247,7 +248,7 @@ class Cluster:
         ending = self._proxy.ending
         if ending is None:
             where = f"\n  Run: {self._facts['folder']}" if self._facts else ""
-            remedy = f"A lab ends with its controller.  Other hosts heal themselves after `heal_after_s`.{where}"
+            remedy = f"Lab hosts are removed automatically. Other hosts undo their faults after `heal_after_s`.{where}"
             return HarnessError(f"the cluster's controller {self._proxy.death}", remedy=remedy)
         if "error" in ending:
             return decode_error(ending["error"])
@@ -293,12 +294,12 @@ class Cluster:
 
     @property
     def running(self) -> bool:
-        """Whether it has started, and has neither been closed nor failed."""
+        """True if the cluster has started, and has not been closed or failed."""
         return bool(self._facts) and not self._is_closed and self._started().running
 
     @property
     def hosts(self) -> list[str]:
-        """The names of all hosts, the spare ones last.  See also `members`."""
+        """The names of all hosts, with the spare hosts last. See also `members`."""
         return list(self._fact("hosts"))
 
     @property
@@ -308,80 +309,81 @@ class Cluster:
 
     @property
     def result(self) -> api.Run:
-        """The judged run, once the cluster is closed."""
+        """The finished run and its verdict. Available after the cluster is closed."""
         if self._result is None:
             raise UsageError("the cluster has no result yet", remedy="Close it first, or call check().")
         return self._result
 
     def status(self, group: str | None = None) -> dict[str, Status]:
-        """Report what the servers are doing now, without waiting.
+        """Return the current state of every server, without waiting.
 
         Args:
-            group: One of many groups.  Default: all of them.
+            group: The group to look at, if the system has a leader per group. Default: all groups.
 
         Returns:
-            By host, its `role`, such as "leader", "follower", "looking", "paused" or "down", and its `epoch`.
+            For each host, its `role` (such as "leader", "follower", "looking", "paused" or "down") and its `epoch`.
         """
         return {host: Status(*status) for host, status in self._call("status", group=group).items()}
 
     def leader(self, group: str | None = None) -> str:
-        """Wait until there is a leader.
+        """Return the leader, waiting for one to be elected if necessary.
 
         Args:
-            group: One of many groups.  Default: all of them.
+            group: The group to look at, if the system has a leader per group. Default: all groups.
 
         Returns:
-            The host that leads.  With a lease, the candidate that acts.
+            The leader's host. In a lock test, the candidate that is working as leader.
         """
         return self.wait_for_leader(group=group)
 
     def followers(self, group: str | None = None) -> list[str]:
-        """Wait until there is a leader, and list the others.
+        """Return the followers, waiting for a leader to be elected if necessary.
 
         Args:
-            group: One of many groups.  Default: all of them.
+            group: The group to look at, if the system has a leader per group. Default: all groups.
 
         Returns:
-            The other voters that are neither down nor paused.  With a lease, the candidates that wait.
+            The hosts of the other voters, except those that are down or paused. In a lock test, the waiting candidates.
         """
         return list(self._call("followers", group=group, timeout_s=self._timeout_s(None)))
 
     def wait_for_leader(
         self, other_than: str | Iterable[str] = (), *, group: str | None = None, timeout_s: float | None = None
     ) -> str:
-        """Wait for a leader, usually for a new one.
+        """Wait for a leader, typically a new one after a fault.
 
         Args:
-            other_than: Hosts that do not count.
-            group: One of many groups.  Default: all of them.
-            timeout_s: The maximum wait, in seconds.
+            other_than: Wait for a leader that is not one of these hosts.
+            group: The group to look at, if the system has a leader per group. Default: all groups.
+            timeout_s: The maximum time to wait, in seconds.
 
         Returns:
-            The host that leads.  With many groups, the one that leads the most, once each has such a leader.
+            The leader's host. With several groups, this waits until every group has a matching leader, and returns the
+            host that leads the most groups.
         """
         others = self._names([other_than])
         return str(self._call("leader", group=group, other_than=others, timeout_s=self._timeout_s(timeout_s)))
 
     def wait_for_convergence(self, *, timeout_s: float | None = None) -> None:
-        """Wait until the cluster has settled, with the faults that are in force.
+        """Wait until the cluster has stabilized, without healing the active faults.
 
-        The healthy majority then follows one leader, and a leader without a quorum has stepped down.  Where there is
-        no such majority, nobody has to lead.
+        The cluster is stable when the healthy majority follows one leader, and any leader without a quorum has stepped
+        down. If there is no healthy majority, no leader is required.
 
         Args:
-            timeout_s: The maximum wait, in seconds.
+            timeout_s: The maximum time to wait, in seconds.
         """
         self._call("converge", timeout_s=None if timeout_s is None else self._timeout_s(timeout_s))
 
     def wait_until(self, predicate: Callable[[], T | None], *, timeout_s: float | None = None) -> T:
-        """Wait for a condition of your own.
+        """Wait until a function returns a true value.
 
         Args:
-            predicate: Called 20 times a second.  Its exceptions propagate.
-            timeout_s: The maximum wait, in seconds.
+            predicate: The function, which is called 20 times per second. Its exceptions propagate.
+            timeout_s: The maximum time to wait, in seconds.
 
         Returns:
-            Its first true result.
+            The first true value that the function returned.
         """
         if not callable(predicate):
             raise self._misuse(f"wait_until needs a function, not {predicate!r:.100}", "Write `lambda: ...`.")
@@ -398,14 +400,14 @@ class Cluster:
         if timeout_s is None:
             return float(self._fact("timeout_s"))
         if not isinstance(timeout_s, int | float) or not 0 <= timeout_s <= TIMEOUT_MAX_S:
-            raise self._misuse(f"timeout_s: needs a number from 0 to {TIMEOUT_MAX_S}, not {timeout_s!r:.100}")
+            raise self._misuse(f"timeout_s: must be a number from 0 to {TIMEOUT_MAX_S}, not {timeout_s!r:.100}")
         return timeout_s
 
     def _names(self, targets: Iterable[str | Iterable[str]]) -> list[str]:
         groups = [[one] if isinstance(one, str) or not isinstance(one, Iterable) else one for one in targets]
         names = [name for group in groups for name in group]
         if wrong := [name for name in names if not isinstance(name, str)]:
-            raise self._misuse(f"{wrong[0]!r:.100} is not the name of a host")
+            raise self._misuse(f"{wrong[0]!r:.100} is not a host name")
         return _old_api.current_value(names, _old_names.TARGETS)
 
     # ---- faults ------------------------------------------------------------------------------------------------------
@@ -419,17 +421,20 @@ class Cluster:
         for_s: float | None = None,
         **params: Any,
     ) -> Fault:
-        """Inject a fault, and return when the hosts have verified it.  Use the result in `with`, or call its `heal`.
+        """Inject a fault, and wait until the hosts confirm that it is in effect.
+
+        To end the fault, use the result in a `with` block, or call its `heal` method.
 
         Args:
-            fault_type: Any kind that `onethrone list faults` shows, such as "loss".
-            targets: Hosts, lists of hosts, or targets such as "leader" and "minority".
-            shape: For a fault of the network, which links it hits.  Default: those between the targets and the rest.
-            for_s: The fault lasts this long, and ending it waits for that, unless the block raises.
-            params: The kind's own parameters.
+            fault_type: Any fault type that `onethrone list faults` shows, such as "loss".
+            targets: Hosts, lists of hosts, or selectors such as "leader" and "minority".
+            shape: For a network fault, which links it affects. Default: all links between the targets and the rest.
+            for_s: The fault's duration in seconds. Ending the fault waits until this time has passed, unless the
+                `with` block raises an exception.
+            params: The parameters of the fault type.
 
         Returns:
-            The fault, with its `id` and the `hosts` that it was aimed at.
+            The active fault, with its `id` and the `hosts` that it targets.
         """
         arguments = {
             "fault_type": fault_type,
@@ -441,67 +446,67 @@ class Cluster:
         return self._begin("fault", arguments)
 
     def partition(self, *targets: str | Iterable[str], shape: str = "") -> Fault:
-        """Cut these servers off from the others.  Endpoints still reach them.  See `fault`.
+        """Isolate these servers from the rest of the cluster. Clients can still reach them through `endpoint`.
 
         Args:
-            targets: Hosts, lists of hosts, or targets such as "leader".
-            shape: Another shape of the cut, such as "one-way".
+            targets: Hosts, lists of hosts, or selectors such as "leader".
+            shape: A different partition shape, such as "one-way".
 
         Returns:
-            The fault, which is in force.
+            The active fault. See `fault`.
         """
         return self.fault("partition", *targets, shape=shape)
 
     def kill(self, *targets: str | Iterable[str], process: str = "") -> Fault:
-        """Kill these servers with SIGKILL.  They start again when the fault ends.  See `fault`.
+        """Kill these servers with SIGKILL. They are restarted when the fault ends.
 
         Args:
-            targets: Hosts, lists of hosts, or targets such as "leader".
-            process: The name of the only program to kill, such as "patroni".  Default: the whole server.
+            targets: Hosts, lists of hosts, or selectors such as "leader".
+            process: Kill only the program with this name, such as "patroni". Default: all of the server's processes.
 
         Returns:
-            The fault, which is in force.
+            The active fault. See `fault`.
         """
         return self.fault("kill", *targets, **_only(process))
 
     def stop(self, *targets: str | Iterable[str]) -> Fault:
-        """Stop these servers gracefully.  They start again when the fault ends.  See `fault`.
+        """Stop these servers gracefully. They are restarted when the fault ends.
 
         Args:
-            targets: Hosts, lists of hosts, or targets such as "leader".
+            targets: Hosts, lists of hosts, or selectors such as "leader".
 
         Returns:
-            The fault, which is in force.
+            The active fault. See `fault`.
         """
         return self.fault("stop", *targets)
 
     def pause(self, *targets: str | Iterable[str], process: str = "") -> Fault:
-        """Pause these servers with SIGSTOP.  See `fault`.
+        """Pause these servers with SIGSTOP. They resume when the fault ends.
 
         Args:
-            targets: Hosts, lists of hosts, or targets such as "leader".
-            process: The name of the only program to pause, such as "patroni".  Default: the whole server.
+            targets: Hosts, lists of hosts, or selectors such as "leader".
+            process: Pause only the program with this name, such as "patroni". Default: all of the server's processes.
 
         Returns:
-            The fault, which is in force.
+            The active fault. See `fault`.
         """
         return self.fault("pause", *targets, **_only(process))
 
     def random_faults(self, faults: str | Sequence[str] = ()) -> Fault:
-        """Inject faults that are drawn from the seed, in the background.
+        """Keep injecting random faults in the background. They are generated from the run's seed.
 
         Args:
-            faults: The kinds to draw from.  Default: the usual ones.
+            faults: The fault types to pick from. Default: the standard set.
 
         Returns:
-            The storm.  It ends with its `with` block, or with its `heal`.
+            A handle for the faults. They stop at the end of its `with` block, or when you call its `heal` method.
         """
         return self._begin(
             "random_faults", {"fault_types": self._names([faults.split(",") if isinstance(faults, str) else faults])}
         )
 
     def heal(self) -> None:
-        """End every fault and storm.  It does not wait for the servers to converge."""
+        """End all faults, including `random_faults`. This does not wait for the cluster to recover."""
         self._call("heal")
 
     def _begin(self, do: str, arguments: dict[str, Any]) -> Fault:
@@ -520,23 +525,24 @@ class Cluster:
     # ---- changes of membership ---------------------------------------------------------------------------------------
 
     def members(self) -> list[str]:
-        """List the members, without waiting.
+        """Return the current members of the cluster, without waiting.
 
         Returns:
-            The hosts of the voters and the learners, in the order of `hosts`.  A server counts from the start of its
-            addition until its removal has succeeded.  With a lease, the servers of the store.
+            The hosts of all voters and learners, in the same order as `hosts`. A server is included from the moment its
+            addition starts until its removal has succeeded. In a lock test, the servers of the lock service.
         """
         return list(self._call("members"))
 
     def add_member(self, host: str = "spare", *, join: Literal["voter", "learner"] | None = None) -> str:
-        """Add a server with empty data, and return when a majority lists it as a voter.
+        """Add a server with an empty data directory, and wait until a majority lists it as a voter.
 
-        Like the other changes, it is never undone.  If the system refuses it until the deadline, or its outcome stays
-        unknown, it raises HarnessError.
+        Membership changes are never undone. They raise HarnessError if the system keeps rejecting the change until the
+        deadline, or if the outcome remains unknown.
 
         Args:
-            host: A spare host, or one whose server was removed.  Default: the next spare one.
-            join: "learner" joins without a vote, and is then promoted.  Default: as the system documents it.
+            host: A spare host, or a host whose server was removed. Default: the next spare host.
+            join: With "learner", the server joins without a vote and is then promoted. Default: the system's documented
+                procedure.
 
         Returns:
             The host of the new member.
@@ -544,12 +550,13 @@ class Cluster:
         return self._change("add-member", host, join=join)[0]
 
     def remove_member(self, target: str = "follower", *, removed: Removed = "stopped") -> str:
-        """Remove a server, and return when a majority no longer lists it.  See `add_member`.
+        """Remove a server, and wait until a majority no longer lists it. See `add_member` for errors.
 
         Args:
-            target: A host, or a target such as "leader".
-            removed: "stopped" stops the server afterwards, and "running" leaves it running.  "returns" stops it first,
-                and starts it again with its old data.  To keep it away for longer, use `fault`.
+            target: A host, or a selector such as "leader".
+            removed: What happens to the server. "stopped" stops it after the removal, and "running" leaves it running.
+                "returns" stops it before the removal, and then restarts it with its old data. To keep it down for
+                longer, use `fault`.
 
         Returns:
             The host of the removed server.
@@ -564,13 +571,15 @@ class Cluster:
         join: Literal["voter", "learner"] | None = None,
         removed: Removed = "stopped",
     ) -> str:
-        """Replace a server with one that has empty data, in the order that the system documents.  See `add_member`.
+        """Replace a server with a new, empty one, following the system's documented procedure.
+
+        See `add_member` for errors.
 
         Args:
-            target: A host, or a target such as "leader".
-            onto: Where the new server runs: on the next "spare" host, or on the "same" one.
-            join: As for `add_member`.
-            removed: As for `remove_member`.
+            target: A host, or a selector such as "leader".
+            onto: Where the new server runs: on the next "spare" host, or on the "same" host.
+            join: See `add_member`.
+            removed: See `remove_member`.
 
         Returns:
             The host of the new member.
@@ -586,30 +595,30 @@ class Cluster:
     # ---- your own clients --------------------------------------------------------------------------------------------
 
     def endpoint(self, host: str, port: int | None = None) -> Endpoint:
-        """Make a TCP port of a host reachable for clients on this machine.
+        """Forward a host's TCP port to this machine, so that your own clients can connect to it.
 
         Args:
             host: One of `hosts`.
-            port: The port on the host.  Default: the system's port for clients.
+            port: The port on the host. Default: the system's client port.
 
         Returns:
-            An address on loopback, which stays the same while the cluster runs.
+            A loopback address, which stays the same while the cluster runs.
         """
         return Endpoint(self._call("endpoint", **self._as_json({"host": host, "port": port})))
 
     def endpoints(self, port: int | None = None) -> list[Endpoint]:
-        """Make all members reachable for clients on this machine.
+        """Forward a TCP port of every member to this machine.
 
         Args:
-            port: The port on the host.  Default: the system's port for clients.
+            port: The port on the hosts. Default: the system's client port.
 
         Returns:
-            The `endpoint` of each of the `members`, in that order.  With a lease, those of the store.
+            One `endpoint` for each of the `members`, in the same order. In a lock test, those of the lock service.
         """
         return [self.endpoint(host, port) for host in self.members()]
 
     def note(self, text: str) -> None:
-        """Write a line into the history.  The report shows it on the timeline.
+        """Add a note to the run's history. The report shows it on the timeline.
 
         Args:
             text: What your test is doing.
@@ -617,15 +626,15 @@ class Cluster:
         self._call("note", text=str(text))
 
     def operation(self, f: str, value: Any = None, *, server: str | None = None) -> AbstractContextManager[Operation]:
-        """Record the block as a custom operation: `invoke` before it, and its outcome after it.
+        """Record a `with` block in the history as a custom operation, with its start (`invoke`) and its outcome.
 
-        The outcome is `ok`, with the `value` that you have assigned to the `Operation`.  It is `fail` if the block
-        raises `OperationFailed`, and `info` (unknown) for any other exception.  Exceptions propagate.
+        If the block succeeds, the outcome is `ok`, with the `value` that you assigned to the `Operation`. If it raises
+        `OperationFailed`, the outcome is `fail`. Any other exception makes it `info` (unknown). Exceptions propagate.
 
         Args:
-            f: Its name, such as "put".
-            value: What it is invoked with.
-            server: The host that it is sent to, if you know.
+            f: The operation's name, such as "put".
+            value: The operation's argument.
+            server: The host that the operation is sent to, if you know it.
 
         Returns:
             A context manager that yields the `Operation`.
@@ -649,10 +658,11 @@ class Cluster:
     # ---- judging -----------------------------------------------------------------------------------------------------
 
     def check(self) -> api.Run:
-        """Heal the cluster, let it converge, and judge the history so far.  The cluster goes on.
+        """Heal all faults, wait for the cluster to recover, and check the run so far. The cluster keeps running.
 
         Returns:
-            The run so far.  Unless it has new violations, its folder lasts only until the next `check` or `close`.
+            A snapshot of the run so far. Unless it has new violations, its folder is deleted by the next `check` or
+            `close`.
 
         Raises:
             GuaranteeViolated: There are violations that no earlier `check` has raised.
@@ -711,16 +721,18 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     violations = run.verdict.worst_first
     worst = next(violation for violation in violations if violation in new)
     older = len(violations) - len(new)
-    summary = f"{worst.guarantee}: {worst.message}\nEarlier checks have raised {older} more." if older else run.summary
+    summary = (
+        f"{worst.guarantee}: {worst.message}\nEarlier checks already reported {older} more." if older else run.summary
+    )
     explanation = tell(RunRecord.of(history.read(run.folder), violations), worst)
-    repeat = "Repeat the faults, without your operations" if needs_its_test(run.folder, worst) else "Repeat"
+    repeat = "Repeat the faults (without your test's operations)" if needs_its_test(run.folder, worst) else "Repeat"
     return f"{summary}\n\n{explanation}\n\nReport: {run.report or run.folder}\n{repeat}: {run.command}"
 
 
 def describe_inconclusive(reasons: Iterable[Reason], report: Path) -> str:
     """The text of an `InconclusiveWarning`."""
     lines = "".join(f"\n  {reason.message} ({reason.code})" for reason in reasons)
-    return f"The verdict is unknown:{lines}\nReport: {report}"
+    return f"The run is inconclusive:{lines}\nReport: {report}"
 
 
 def _now_s() -> float:

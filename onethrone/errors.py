@@ -1,7 +1,8 @@
 """The errors that Onethrone raises, and that your plug-in can raise.
 
-The command line prints them without a traceback.  It exits with 254 after a `UsageError`, and with 255 after a
-`HarnessError`.  A violated promise is a verdict, not an error.  Only a live cluster raises one, to fail your test.
+The command line prints them without a traceback. It exits with 254 after a `UsageError`, and with 255 after a
+`HarnessError`. A violated guarantee is normally a result, not an error. Only a live `Cluster` raises
+`GuaranteeViolated`, so that your test fails.
 
 Example:
     >>> from onethrone.errors import UsageError
@@ -45,12 +46,12 @@ __all__ = [
 
 
 class GuaranteeViolated(AssertionError):
-    """A live cluster has broken a promise.  The message has the verdict, the story, and how to repeat the run.
+    """A live cluster violated a guarantee. The message explains what happened, and how to repeat the run.
 
     Args:
         message: What happened.
-        run: The run, or the checkpoint, that has the violations.
-        violations: Those of its violations that the cluster has not raised before.
+        run: The finished run, or the run so far, that contains the violations.
+        violations: The violations that the cluster has not already raised.
     """
 
     def __init__(self, message: str, run: Run, violations: Sequence[Violation]) -> None:
@@ -63,7 +64,7 @@ class GuaranteeViolated(AssertionError):
 
 
 class InconclusiveWarning(UserWarning):
-    """Onethrone could not decide whether the promises held during a test, or in the block of a live cluster."""
+    """Onethrone could not determine whether the guarantees held during a test or a `with Cluster(...)` block."""
 
 
 for _name in __all__:  # tracebacks then show the name under which you can import the error

@@ -1,6 +1,6 @@
-"""What you import to add a kind of host: `--hosts cloud:5`.
+"""The interface for plug-ins that create a new type of host, such as `--hosts cloud:5`.
 
-A provisioner turns a string such as "cloud:5" into hosts that OpenSSH can reach.  Implement `Provisioner`:
+A provisioner turns a string such as "cloud:5" into hosts that OpenSSH can reach. Implement `Provisioner`:
 
     from onethrone.hosts import Hosts, HostSpec, parse_count
 
@@ -14,7 +14,7 @@ A provisioner turns a string such as "cloud:5" into hosts that OpenSSH can reach
             return []
 
         def up(self, spec, directory=None, *, persistent=False):
-            directory = ...  # create the machines, and write an OpenSSH config that knows them
+            directory = ...  # create the machines, and write an OpenSSH config for them
             return Hosts(spec.names, directory / "ssh_config", directory=directory)
 
         def down(self, directory):
@@ -25,13 +25,13 @@ A provisioner turns a string such as "cloud:5" into hosts that OpenSSH can reach
 
     PROVISIONER = Cloud()
 
-Then declare the instance in your package's `pyproject.toml`, under the name of its scheme:
+Then register the instance in your package's `pyproject.toml`, under the name of its scheme:
 
     [project.entry-points."onethrone.hosts"]
     cloud = "my_package.hosts:PROVISIONER"
 
-Raise `UsageError` for what the user can fix, and `HarnessError` for what should have worked.  `docs/plug-ins.md` has
-the rules.
+Raise `UsageError` for problems that the user can fix, and `HarnessError` for unexpected failures. See
+`docs/plug-ins.md` for details.
 """
 
 from onethrone import _old_api

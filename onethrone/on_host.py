@@ -1,7 +1,7 @@
-"""Lets a script of a system file find its server.  Standard library only, Python 3.9.
+"""Helps a script in a system file find its server's process. Needs only the standard library of Python 3.9.
 
-The model.  A script runs on its server's host, whether Onethrone started the server, started its container, or found
-it running.  It reads ports and passwords from the server's process, so no secret has to leave the host.
+A script runs on the same host as its server, whether Onethrone started the server, started its container, or attached
+to it. The script can read ports and passwords from the server's process, so no secret has to leave the host.
 
     from onethrone import on_host
 
@@ -9,11 +9,10 @@ it running.  It reads ports and passwords from the server's process, so no secre
     port = int(server.option("--port", "7000"))
     client = thing.connect(server.address(port), port, password=server.secret("THING_PASSWORD"))
 
-The rules:
+The host may run other instances of the same program, and a test client must never write to those. So `find` considers
+only processes that the run started, or that listen on a port of the attached server.
 
-1.  A host may run other servers of the same program, which a client must never write to.  So `find` considers only the
-    processes that the run has started, or those that listen on a port of the attached server.
-2.  A path means what it means to the server.  No link leads out of its container.
+Paths are resolved the way the server sees them. Symlinks never lead out of its container.
 """
 
 from __future__ import annotations
@@ -35,14 +34,14 @@ _LISTEN = "0A"
 
 
 class NotRunning(ConnectionRefusedError):
-    """There is no such server on this host now.  So a request to it was certainly not sent."""
+    """The server is not running on this host, so the request was certainly not sent."""
 
 
 class Process:
-    """A process on this host.  What cannot be read, because it has ended or is another user's, is empty.
+    """A process on this host. If it has exited or belongs to another user, unreadable values are empty.
 
     Args:
-        pid: Its id on the host.
+        pid: The process ID on the host.
     """
 
     def __init__(self, pid: int) -> None:
@@ -50,68 +49,68 @@ class Process:
 
     @cached_property
     def argv(self) -> list[str]:
-        """Its command line."""
+        """The process's command line."""
         return _text(f"/proc/{self.pid}/cmdline").rstrip("\0").split("\0")
 
     @property
     def command(self) -> list[str]:
-        """What its container was started with, or else `argv`, which some servers overwrite with a title."""
+        """The command that started the container, or `argv` without one. Some servers overwrite `argv` with a title."""
         return list(_container().get("args", self.argv))
 
     @cached_property
     def env(self) -> dict[str, str]:
-        """Its environment.  Some servers overwrite theirs with a title, so that of their container counts too."""
+        """The environment variables, including the container's, because some servers overwrite their own."""
         entries = [*_container().get("env", ()), *_text(f"/proc/{self.pid}/environ").split("\0")]
         return dict(entry.split("=", 1) for entry in entries if "=" in entry)
 
     @property
     def ports(self) -> list[int]:
-        """The TCP ports on which it listens, in order."""
+        """The TCP ports on which the process listens, in ascending order."""
         return sorted({port for _, port in self._listeners})
 
     def address(self, port: int) -> str:
-        """Find where it accepts connections.
+        """Find the IP address at which the process accepts connections.
 
         Args:
-            port: One of its ports.
+            port: A port on which it listens.
 
         Returns:
-            The loopback address if it listens there, or else its own.
+            The loopback address if the process listens there, otherwise the address that it is bound to.
         """
         bound = [address for address, own in self._listeners if own == port]
         return "127.0.0.1" if not bound or {*bound} & {"127.0.0.1", "0.0.0.0", "::"} else bound[0]
 
     def option(self, name: str, default: str = "") -> str:
-        """Look up an option on its command line, given as `--port 1` or as `--port=1`.
+        """Look up a command-line option, written as `--port 1` or `--port=1`.
 
         Args:
-            name: The option, with its dashes.
-            default: What to return if it is not there.
+            name: The option, including its dashes.
+            default: The value to return if the option is absent.
 
         Returns:
-            Its last value.
+            The option's last value.
         """
         return [default, *self.options(name)][-1]
 
     def options(self, name: str) -> list[str]:
-        """Look up an option that may be repeated.
+        """Look up a command-line option that may be repeated.
 
         Args:
-            name: The option, with its dashes.
+            name: The option, including its dashes.
 
         Returns:
-            All its values.
+            All values of the option.
         """
         return re.findall(f"\0{re.escape(name)}[=\0]([^\0]*)", "\0".join(self.argv))
 
     def secret(self, *names: str) -> str:
-        """Look up a password in its environment.
+        """Look up a password in the process's environment.
 
         Args:
-            names: Variables.  For each, the file that `NAME_FILE` names counts too.
+            names: The variables to try, in order. If `NAME` is empty, the file that `NAME_FILE` points to is read.
 
         Returns:
-            The first value that is not empty, or "".
+            The first nonempty value, or "".
         """
         values = (self.env.get(name) or self.read(self.env.get(f"{name}_FILE", "")).strip() for name in names)
         return next(filter(None, values), "")
@@ -120,35 +119,35 @@ class Process:
         """Read a regular file.
 
         Args:
-            path: As the process would give it.
+            path: The path as the process sees it.
 
         Returns:
-            Its first megabyte, or "".
+            The first megabyte of the file, or "" if it cannot be read.
         """
         real = self.path(path)
         return _text(real) if os.path.isfile(real) else ""
 
     def read_all(self, path: str, *suffixes: str) -> str:
-        """Read a file, or the files of a folder.
+        """Read a file, or all matching files in a folder.
 
         Args:
-            path: As the process would give it.
-            suffixes: The endings of the files to read in a folder.
+            path: The path as the process sees it.
+            suffixes: For a folder, read only the files whose names end in one of these.
 
         Returns:
-            Their texts, one after the other.
+            The contents of the files, concatenated.
         """
         names = sorted(next(os.walk(self.path(path)), ("", [], []))[2]) if path else []
         return self.read(path) + "\n".join(self.read(f"{path}/{name}") for name in names if name.endswith(suffixes))
 
     def path(self, path: str) -> str:
-        """Translate a path (rule 2).
+        """Translate a path in the process's file system to a path on the host. Symlinks stay inside its container.
 
         Args:
-            path: As the process would give it.
+            path: The path as the process sees it.
 
         Returns:
-            Where a script can open it.
+            A path that your script can open.
         """
         root, links = f"/proc/{self.pid}/root", 0
         pending = os.path.join(_link(f"/proc/{self.pid}/cwd"), path).split("/")[::-1]
@@ -182,14 +181,17 @@ class Process:
 
 
 def find(*programs: str, anywhere: bool = False) -> Process:
-    """Find this host's server.  Raises NotRunning.
+    """Find the process of this host's server.
 
     Args:
-        programs: Names without a folder, such as "redis-server".
-        anywhere: Whether to consider all processes of the host, despite rule 1.
+        programs: Program names without a folder, such as "redis-server".
+        anywhere: Consider every process on the host, including those that do not belong to the run.
 
     Returns:
-        The first of `find_all`.
+        The first result of `find_all`.
+
+    Raises:
+        NotRunning: There is no such process.
     """
     for process in find_all(*programs, anywhere=anywhere):
         return process
@@ -197,14 +199,14 @@ def find(*programs: str, anywhere: bool = False) -> Process:
 
 
 def find_all(*programs: str, anywhere: bool = False) -> list[Process]:
-    """Find the processes of this host's server that run one of these programs.
+    """Find all processes of this host's server that run one of the given programs.
 
     Args:
-        programs: Names without a folder, such as "redis-server".
-        anywhere: Whether to consider all processes of the host, despite rule 1.
+        programs: Program names without a folder, such as "redis-server".
+        anywhere: Consider every process on the host, including those that do not belong to the run.
 
     Returns:
-        Those that listen first, and then by age.
+        The processes, oldest first, except that those listening on a port come before the others.
     """
     parents = dict(_parents())
     processes = [process for process in map(Process, parents) if process._runs(programs)]
@@ -217,10 +219,10 @@ def find_all(*programs: str, anywhere: bool = False) -> list[Process]:
 
 
 def init_output() -> str:
-    """Read what the command `init` printed, such as a token.
+    """Read the output of the system file's `init` command, such as a token.
 
     Returns:
-        The text.  It is empty before that, and if the cluster formed by itself.
+        The output. It is empty until `init` has run, or if the cluster formed without it.
     """
     return Process(os.getpid()).read(path) if not os.path.islink(path := _run_path("data/init.out")) else ""
 

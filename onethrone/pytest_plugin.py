@@ -1,4 +1,4 @@
-"""The pytest plug-in: a marker, fixtures and options.  pytest loads it by itself; docs/api.md is the guide.
+"""The pytest plug-in, which provides a marker, fixtures and options. pytest loads it automatically. See docs/api.md.
 
 Example:
     ```python
@@ -35,25 +35,31 @@ if TYPE_CHECKING:
 __all__: list[str] = []
 
 _SETTINGS = {
-    "system": ("SYSTEM", "Test this system, such as NAME@VERSION or ./thing.toml. Default: {}ours."),
-    "hosts": ("HOSTS", "Run clusters on these hosts: lab:N, containers:N or A,B,C. Default: {}a lab."),
-    "ssh_config": ("PATH", "Reach existing hosts with this OpenSSH config. Default: your own."),
-    "seed": ("N", "Give every cluster this seed. Default: {}a new one for each cluster."),
+    "system": ("SYSTEM", "Test this system, such as NAME@VERSION or ./thing.toml. Default: {}the built-in server."),
+    "hosts": (
+        "HOSTS",
+        "Where to run clusters: lab:N (N local test hosts made of Linux namespaces), containers:N, or existing hosts "
+        "as A,B,C. Default: {}a lab.",
+    ),
+    "ssh_config": ("PATH", "The OpenSSH config file for reaching existing hosts. Default: your usual SSH config."),
+    "seed": ("N", "Use this random seed for every cluster. Default: {}a new seed for each cluster."),
     "results": ("PATH", "Save runs in this folder. Default: results, in pytest's rootdir."),
-    "keep_runs": ("N", "Of each test's earlier runs, keep the last N that failed and the last N others. Default: 3."),
-    "inconclusive": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
+    "keep_runs": ("N", "For each test, keep the last N failed runs and the last N other runs. Default: 3."),
+    "inconclusive": ("warn|fail", "Whether an inconclusive run causes a warning or fails the test. Default: warn."),
 }
 _OLD_OPTIONS = {old: new for old, new in _old_names.OPTIONS.items() if old.startswith("--onethrone-")}
-_UPLOAD = "For the test in a pack: supply a file or folder that the pack left out. May be given several times."
-_CONSENT = "Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission."
+_UPLOAD = "For a test from a packed run: supply a file or folder that `onethrone pack` left out. Can be repeated."
+_CONSENT = "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     # pytest would rewrite the asserts of our whole package, which doubles the time to import it.  There is no switch.
     getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("onethrone")
-    group = parser.getgroup("onethrone", "clusters under faults (Onethrone)")
+    group = parser.getgroup("onethrone", "fault injection for clusters (Onethrone)")
     for name, (metavar, text) in _SETTINGS.items():
-        group.addoption(f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text.format("the marker's, or "))
+        group.addoption(
+            f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text.format("the marker's value, or ")
+        )
         parser.addini(f"onethrone_{name}", text.format(""))
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
     group.addoption("--onethrone-upload", action="append", metavar="PATH", help=_UPLOAD)
@@ -84,8 +90,9 @@ def pytest_configure(config: pytest.Config) -> None:
             _accept_old_option(config, old, new)
     config.addinivalue_line(
         "markers",
-        "onethrone(system=None, scope='function', **options): describe the cluster that the fixture `cluster` starts. "
-        "The options are those of onethrone.Cluster.  With scope='class', 'module' or 'session', tests share it.",
+        "onethrone(system=None, scope='function', **options): describe the cluster that the `cluster` fixture starts. "
+        "It takes the same options as onethrone.Cluster. With scope='class', 'module' or 'session', tests share the "
+        "cluster.",
     )
 
 
@@ -97,29 +104,29 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest, onethrone_cluster: Cluster) -> Cluster:
-    """A running `onethrone.Cluster`, as the marker `onethrone` describes it.  A violated promise fails the test."""
+    """A running `onethrone.Cluster`, configured by the `onethrone` marker. A violated guarantee fails the test."""
     if hasattr(request, "param"):
-        pytest.fail("`cluster` takes no parameter. Use pytest.param(..., marks=pytest.mark.onethrone(...)).", False)
+        pytest.fail("`cluster` cannot be parametrized. Use pytest.param(..., marks=pytest.mark.onethrone(...)).", False)
     return onethrone_cluster
 
 
 @pytest.fixture
 def onethrone_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """The fixture `cluster`, for suites that have a `cluster` of their own."""
+    """The same as `cluster`, for test suites that already have a fixture with that name."""
     __tracebackhide__ = True
     yield from _clusters(request.config).for_test(request)
 
 
 @pytest.fixture(scope="session")
 def onethrone_shared_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """The cluster that tests share, for your fixtures of a wider scope.  They are torn down whenever it ends."""
+    """The shared cluster, for use in fixtures with a wider scope. Those fixtures are torn down when it stops."""
     __tracebackhide__ = True
     yield from _clusters(request.config).shared(request, vars(request.config)["_onethrone_item"])
 
 
 @pytest.fixture
 def onethrone_options(request: pytest.FixtureRequest) -> dict[str, Any]:
-    """Keywords for `onethrone.run` or `onethrone.Cluster`, from the marker, the ini file and the command line."""
+    """Keyword arguments for `onethrone.run` or `onethrone.Cluster`, from the marker, ini file and command line."""
     __tracebackhide__ = True
     return _clusters(request.config).options_for(request.node)
 

@@ -1,10 +1,11 @@
 """Everything that you need to write a plug-in for the system that you want to test.
 
-A plug-in is a class with two methods (`System`).  `profile()` says what the system promises (`Profile`).
-`server(host)` says how one server runs, and how to parse its log (`ServerSpec`).  docs/plug-ins.md is the guide.
+A plug-in is a class with two methods (see `System`). `profile()` returns a `Profile`, which lists the system's
+guarantees. `server(host)` returns a `ServerSpec`, which describes how to run one server and parse its log. See
+docs/plug-ins.md for a guide.
 
 Example:
-    Values compose, so a variant of a system takes a few lines.  Save this as `variant.py` in a checkout, and run
+    A variant of an existing system takes only a few lines. Save this as `variant.py` in a checkout, and run
     `onethrone run --system variant:FewFiles --hosts lab:3`.
 
     ```python

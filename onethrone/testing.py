@@ -1,4 +1,4 @@
-"""Run a failing case as a regression test.  The tests that `onethrone shrink` writes use this module.
+"""Run a failing case as a regression test. The tests that `onethrone shrink` writes use this module.
 
 Example:
     ```python
@@ -8,7 +8,7 @@ Example:
 
 
     def test_evidence_holds() -> None:
-        run = CASE.run(bug="half-quorum")  # "" is the correct server
+        run = CASE.run(bug="half-quorum")  # pass "" for the server without a bug
         assert "evidence" not in run.violated, run.summary
     ```
 """
@@ -37,8 +37,8 @@ class CaseRun:
     """The result of running a case.
 
     Attributes:
-        violated: The names of the promises that were violated, such as `unique-leader`.
-        summary: The verdict as text, for the message of an assertion.
+        violated: The names of the violated guarantees, such as `unique-leader`.
+        summary: The verdict as text, for use as an assertion message.
     """
 
     violated: Sequence[str]
@@ -46,9 +46,9 @@ class CaseRun:
 
 
 class FailingCase:
-    """A simulated run that violated a promise.  Get one from `failing_case`.
+    """A simulated run that violated a guarantee. Create one with `failing_case`.
 
-    It fixes the seed, the ensemble, the simulation parameters and the schedule, so every run of it is identical.
+    The case fixes the seed, the cluster, the simulation parameters and the faults, so it runs identically every time.
     """
 
     def __init__(self, case: SavedCase) -> None:
@@ -61,17 +61,17 @@ class FailingCase:
 
     @property
     def guarantee(self) -> str:
-        """The name of the promise that the case violated when it was saved."""
+        """The name of the guarantee that the case violated when it was saved."""
         return self._case.guarantee
 
     def run(self, bug: str = "") -> CaseRun:
-        """Run the case in the simulator.  It needs no hosts and no network.
+        """Run the case in the simulator. This needs no hosts and no network.
 
         Args:
-            bug: The name of a planted bug (`onethrone list bugs`), or "" for the correct server.
+            bug: The name of a planted bug (`onethrone list bugs`), or "" for the server without a bug.
 
         Returns:
-            The violated promises, and the verdict.
+            The violated guarantees and the verdict.
 
         Raises:
             KeyError: No bug has that name.
@@ -90,25 +90,26 @@ def failing_case(text: str) -> FailingCase:
         The case, ready to run.
 
     Raises:
-        UsageError: The text is not a valid case.  The message names the field that is wrong.
+        UsageError: The text is not a valid case. The message names the field that is wrong.
     """
     return FailingCase(parse(text))
 
 
 def find_project(here: Path, path: str, files: Sequence[str], *, written_in: str) -> Path:
-    """Find the folder of your code, for a test that you may have moved.
+    """Find the folder that contains your code, even if the generated test has been moved.
 
-    A test that has moved searches the folders above it, up to the root of its repository.  It skips the folders of
-    runs, which hold copies.
+    If the test has been moved, this searches its parent folders, up to the root of the repository. It skips run
+    folders, because those contain only copies of your code.
 
     Args:
-        here: The folder of the test.
-        path: The relative path to the code, from the folder in which the test was written.
-        files: The files by which to recognize that code.
-        written_in: The end of the path of the folder in which the test was written.
+        here: The folder that contains the test now.
+        path: The path to your code, relative to the folder in which the test was generated.
+        files: The names of files that identify your code.
+        written_in: The last parts of the path of the folder in which the test was generated.
 
     Returns:
-        The folder that has more of these files than any other, or else `path` from `here`.  It may lack some.
+        The folder that contains the most of `files`, though not necessarily all of them. If there is no single best
+        match, `here / path`.
     """
     here = here.resolve()
     expected = Path(os.path.normpath(here / path))
@@ -129,16 +130,17 @@ def find_project(here: Path, path: str, files: Sequence[str], *, written_in: str
 
 
 def held(run: Run, guarantee: str) -> bool:
-    """Whether a run shows that one promise held, by the rule that `shrink` and `bisect` use.
+    """Check whether a run shows that one guarantee held. `shrink` and `bisect` use the same rule.
 
-    A short schedule often leaves other promises untested, so that its run as a whole is unknown.
+    Use this instead of `run.valid` for a short schedule, which often leaves other guarantees untested and so makes the
+    run as a whole inconclusive.
 
     Args:
-        run: A run that is over.
-        guarantee: A name such as "durability".
+        run: A finished run.
+        guarantee: The name of a guarantee, such as "durability".
 
     Returns:
-        False if the promise was violated, or not judged, or if a doubt concerns it or the whole run.
+        False if the guarantee was violated or not checked, or if there is uncertainty about it or about the whole run.
     """
     from onethrone.harness.series.record import outcome_of
 

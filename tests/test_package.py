@@ -224,7 +224,7 @@ def test_the_installed_copy_is_the_one_that_runs(user: User) -> None:
 def test_simulate_shrink_and_run_the_emitted_test(user: User) -> None:
     short = short_run(user.home)
     Path(short[1]).chmod(0o644)
-    assert user.run("onethrone", "simulate", "--seeds", "0:2", *short, "--jobs", "2").startswith("Valid")
+    assert user.run("onethrone", "simulate", "--seeds", "0:2", *short, "--jobs", "2").startswith("PASSED")
     user.run("onethrone", "simulate", "--seed", "1", *short, "--bug", "forgets-epoch", codes=(1,))
     user.run("onethrone", "shrink", "results/latest", "--runs", "8", "--jobs", "2", "--out", "small")
     (test,) = user.home.glob("small/test_*.py")

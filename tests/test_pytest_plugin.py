@@ -115,7 +115,8 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_ow
 
         def test_other(cluster, pytestconfig):
             assert cluster == "mine"
-            assert {name for name in sys.modules if "onethrone" in name} == {"onethrone", "onethrone.pytest_plugin"}
+            loaded = {name for name in sys.modules if "onethrone" in name}
+            assert loaded == {"onethrone", "onethrone.pytest_plugin", "onethrone._old_names"}  # the last is only data
             assert not {"paramiko", "msgspec", "click"} & {*sys.modules}
 
         def test_our_modules_are_not_rewritten():
@@ -180,7 +181,11 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
         """,
     )
     cases = project.run("--strict-markers", "--strict-config", "--onethrone-seed=0")
-    errors = {"test_keyword": "did you mean hosts", "test_scope": "no scope 'modul'", "test_not_shared": "Add scope="}
+    errors = {
+        "test_keyword": "did you mean hosts",
+        "test_scope": "unknown scope 'modul'",
+        "test_not_shared": "Add scope=",
+    }
     passed = dict.fromkeys(
         [
             "test_ini",

@@ -6,7 +6,6 @@ of each such file, at its path in the repository, and the links are changed to m
 
 from __future__ import annotations
 
-import inspect
 import re
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).parents[1]
 LINK = re.compile(r"\]\(([\w./-]+)")
-EXAMPLES = re.compile(r"<p>((?:onethrone|source) .*?)</p>", re.DOTALL)
+EXAMPLES = re.compile(r"<p>\x08?\s*(Examples?:\n.*?)</p>", re.DOTALL)
 HELP = """
 ::: mkdocs-click
     :module: onethrone.harness.cli.commands
@@ -51,4 +50,4 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
     """Show the examples in a command's help as code; mkdocs-click would run their lines together."""
     if page.file.src_uri != "commands.md":
         return html
-    return EXAMPLES.sub(lambda match: f"<pre><code>{inspect.cleandoc(match[1])}</code></pre>", html)
+    return EXAMPLES.sub(lambda match: f"<pre><code>{match[1]}</code></pre>", html)

@@ -71,7 +71,7 @@ def by_name(table: Table) -> dict[str, list[Op]]:
     for op in table.record.clients:
         ops[op.f].append(op)
         if op.server not in servers and op.f in BUILT_IN:
-            raise InvalidValue(f'"server" has to be a host of the run\'s ensemble, not {op.server!r}', op.index)
+            raise InvalidValue(f'"server" must be a host in the run\'s ensemble, not {op.server!r}', op.index)
     for f, named in ops.items():
         if f not in BUILT_IN:
             check_process(named[0])

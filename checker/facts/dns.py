@@ -151,7 +151,7 @@ def describe(faults: Iterable[Mapping[str, Any]]) -> str:
 
     >>> lookups = {"answer": "stale", "names": {"n3.lab": "n3"}, "addresses": {"n3.lab": "10.0.0.3"}}
     >>> describe([{"fault": "f1", "f": "dns", "asked": {"n2": ["n3"]}, "lookups": lookups}])
-    'n2 got a stale address for n3.lab (10.0.0.3) from dns f1'
+    'n2 got a stale address for n3.lab (10.0.0.3) because of dns fault f1'
     """
     clauses = [_describe(fault) for fault in faults if "asked" in fault]
     if len(clauses) > NAMED_MAX:
@@ -166,14 +166,17 @@ def _describe(fault: Mapping[str, Any]) -> str:
     if len(shown) > NAMED_MAX:
         shown[NAMED_MAX - 1 :] = [plural(len(shown) - NAMED_MAX + 1, "more name")]
     got = {
-        "nxdomain": 'got "no such name"',
-        "servfail": "got a server failure",
-        "timeout": "got no answer",
-        "slow": f"got answers {lookups.get('delay_s') or 0:g} s late",
+        "nxdomain": "got NXDOMAIN",
+        "servfail": "got SERVFAIL",
+        "timeout": "got no DNS response",
+        "slow": f"got DNS responses {lookups.get('delay_s') or 0:g} s late",
         "stale": "got a stale address",
-        CACHED: "may have kept the old address",
-    }.get(lookups.get("answer", ""), "got a wrong answer")
-    return f"{join_with_and(list(fault['asked']))} {got} for {join_with_and(shown)} from {fault['f']} {fault['fault']}"
+        CACHED: "may have cached the old address",
+    }.get(lookups.get("answer", ""), "got a wrong DNS response")
+    return (
+        f"{join_with_and(list(fault['asked']))} {got} for {join_with_and(shown)} because of {fault['f']} fault "
+        f"{fault['fault']}"
+    )
 
 
 def _with_address(name: str, lookups: Mapping[str, Any]) -> str:

@@ -66,8 +66,8 @@ def by_key(ops: Iterable[Op]) -> dict[int, list[Call]]:
         elif op.type != "invoke" and call.last.type == "invoke":
             call.ops.append(op)
         elif value:
-            advice = "a value is appended once, and has one outcome"
-            raise InvalidValue(f"'append' of {value} was invoked or answered before; {advice}", op.index)
+            advice = "each value may be appended only once, with one outcome"
+            raise InvalidValue(f"'append' of {value} was already invoked or completed; {advice}", op.index)
         if op.type == "ok":
             call.until, call.seen = max(op.time, call.since), _up_to(value, seen or []) if value else seen
         if op.type != "invoke" and not value:
@@ -79,9 +79,9 @@ def _parse(op: Op) -> tuple[int, int, list[int] | None]:
     try:
         key, value, seen = msgspec.convert(op.value, _Value)
     except msgspec.ValidationError as error:
-        raise InvalidValue(f"the value of {op.f!r} has to be [key, value, list or null]: {error}", op.index) from None
+        raise InvalidValue(f"the value of {op.f!r} must be [key, value, list or null]: {error}", op.index) from None
     if bool(value) != (op.f == "append"):
-        raise InvalidValue(f"{op.f!r} cannot have the value {value}; 0 stands for a read", op.index)
+        raise InvalidValue(f"{op.f!r} cannot have the value {value}; only reads have the value 0", op.index)
     return key, value, seen
 
 

@@ -60,7 +60,7 @@ def load_readable(ops: Iterable[Op]) -> Table:
 
 def _begin(ops: Iterator[Op]) -> Record:
     if (first := next(ops, None)) is None:
-        raise InvalidValue("there is no op in it")
+        raise InvalidValue("the history contains no ops")
     return Record(first)
 
 

@@ -27,7 +27,9 @@ from onethrone.checker.results import VIOLATIONS_MAX, Reason
 from onethrone.checker.schema import Members, Reconfigure
 
 CONTRADICTED = "change-contradicted"
-VOTERS_UNCERTAIN = Reason("clock-error", "the hosts' clocks are too uncertain to tell who was a voter then")
+VOTERS_UNCERTAIN = Reason(
+    "clock-error", "the hosts' timestamps are too imprecise to tell which servers were voters at the time"
+)
 _ACTIONS = {"add-voter": "adding {}", "add-learner": "adding {}", "promote": "promoting {}", "remove": "removing {}"}
 
 
@@ -104,7 +106,9 @@ class Changes:
             was_current = previous is not None and role_in(previous, host) in possible
             may_lag = not was_current and self._first_to_allow[host, role] is not invoke
             if role_in(members, host) == role and role not in possible and is_witness and not may_lag:
-                message = f"{reporter} lists {_name(invoke.value)} although it had been refused (op {op.index})"
+                message = (
+                    f"{reporter} applied {_name(invoke.value)}, although the change had been rejected (op {op.index})"
+                )
                 self.contradictions.append((invoke.time, Reason(CONTRADICTED, message, (host, reporter))))
 
     def _compare_last_lists(self) -> None:
@@ -124,7 +128,7 @@ class Changes:
 
 
 def _name(change: Reconfigure) -> str:
-    return f"change {change.change} ({_ACTIONS[change.action].format(change.host)})"
+    return f"membership change {change.change} ({_ACTIONS[change.action].format(change.host)})"
 
 
 @derived
@@ -163,9 +167,9 @@ def reasons(table: Table) -> Iterator[Reason]:
     yield from (uncertainty.reason for uncertainty in table.uncertainties if uncertainty.reason.code == CONTRADICTED)
     for change in membership.undecided[:VIOLATIONS_MAX]:
         silent = membership.not_listing(change)
-        why = f"{join_with_and(silent)} had not listed it" if silent else "the system never confirmed it"
-        message = f"{_name(change)} was still undecided at the end: {why}"
+        why = f"{join_with_and(silent)} had not applied it" if silent else "the system never confirmed it"
+        message = f"{_name(change)} was still pending at the end of the run: {why}"
         yield Reason("change-undecided", message, tuple(dict.fromkeys([change.host, *silent])))
     for host in table.hosts("joining", FOREVER - 1):  # a voter would fail the recovery
         if membership.possible_roles(host) == {LEARNER} and "convergence" not in table.run.unchecked:
-            yield Reason("never-joined", f"{host} was added as a learner, and never followed anybody", (host,))
+            yield Reason("never-joined", f"{host} was added as a learner but never followed a leader", (host,))

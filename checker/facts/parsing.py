@@ -86,9 +86,11 @@ _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
 }
 
 _SENDERS = {
-    "a client, which is a number": frozenset({"create", "read", "read-all", "repeats", "append", "read-list"}),
+    "a client (client processes are numbers)": frozenset(
+        {"create", "read", "read-all", "repeats", "append", "read-list"}
+    ),
     "the controller": frozenset(_CONTROLLER_OPS),
-    "a host of the run's ensemble": UNSORTED_REPORTS.union(_SERVER_OPS),
+    "a host in the run's ensemble": UNSORTED_REPORTS.union(_SERVER_OPS),
 }
 """Which process may send which `f`.  The nemesis may use any."""
 _SENDER_OF = {f: sender for sender, names in _SENDERS.items() for f in names}
@@ -162,7 +164,7 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
     if kind is RunOp:
         _check_run(value)
     elif run is None:
-        raise InvalidValue('the first op has to be "run", by the process "controller"')
+        raise InvalidValue('the first op must be "run", from the process "controller"')
     elif kind is FaultOp:
         _check_fault(value, op.f, run)
     elif kind is GroupOp:
@@ -198,10 +200,12 @@ def _sids(kind: str, evidence: Any) -> list[int] | dict[int, Any] | None:
     if evidence is None:
         return None
     if not isinstance(evidence, list | dict):
-        raise InvalidValue(f"evidence.{kind} has to be a list of sids, or an object by sid, not {evidence!r}")
+        raise InvalidValue(
+            f"evidence.{kind} must be a list of server IDs (sids) or an object keyed by sid, not {evidence!r}"
+        )
     for sid in evidence:
         if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]{1,4300}", sid)):
-            raise InvalidValue(f"evidence.{kind}: {sid!r} is not a sid")
+            raise InvalidValue(f"evidence.{kind}: {sid!r} is not a server ID (sid)")
     return (
         [int(sid) for sid in evidence]
         if isinstance(evidence, list)
@@ -223,16 +227,16 @@ def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
 
 def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
-        raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
+        raise InvalidValue(f"unknown schema version {run.schema}; this version of Onethrone reads schema {SCHEMA}")
     run.unchecked = [*catalog.current_names(run.unchecked, run.custom_guarantees)]
     guarantees = catalog.guarantees_of(run.election)
     for key, names in (("unjudged", run.unchecked), ("claimed", run.enforced_opt_ins)):
         for name in names:
             if name not in catalog.guarantees():
-                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(guarantees)}")
+                raise InvalidValue(f"{key}: unknown guarantee {name!r}; the guarantees are {', '.join(guarantees)}")
     for name in run.custom_guarantees:
         if name in catalog.guarantees():
-            raise InvalidValue(f"promises: {name!r} is the name of a built-in promise")
+            raise InvalidValue(f"promises: {name!r} is the name of a built-in guarantee")
     run.unchecked += [
         name
         for name, guarantee in guarantees.items()
@@ -252,14 +256,14 @@ def _check_run(run: RunOp) -> None:
 def _check_ensemble(run: RunOp) -> None:
     for host in RESERVED_NAMES:
         if host in run.ensemble:
-            raise InvalidValue(f"ensemble: no host may be called {host!r}, which is a process of every run")
+            raise InvalidValue(f"ensemble: a host cannot be named {host!r}, because that name is reserved")
     for host, service in run.services.items():
         _check_hosts(f"ensemble: {host}: used_by", service.used_by or [], run)
     sids = [server.sid for server in run.ensemble.values()]
     if len(set(sids)) < len(sids):
-        raise InvalidValue("two servers of the ensemble have the same sid")
+        raise InvalidValue("two servers in the ensemble have the same sid")
     if run.replication is not None and run.groups is not None:
-        raise InvalidValue('replication: a run with a primary cannot have "groups"; make one of them its subject')
+        raise InvalidValue('replication: a run with a primary cannot have "groups"; test one group at a time')
     if run.lease is not None:
         _check_lease(run, run.lease)
     elif run.candidates:
@@ -271,13 +275,13 @@ def _check_ensemble(run: RunOp) -> None:
 def _check_lease(run: RunOp, lease: LeaseTerms) -> None:
     voters = run.voters
     if not run.candidates:
-        raise InvalidValue('lease: no host of the ensemble has the role "candidate"')
+        raise InvalidValue('lease: no host in the ensemble has the role "candidate"')
     if not run.faults_known:
-        raise InvalidValue('lease: a run with a lease cannot be judged with "faults_known": false')
+        raise InvalidValue('lease: a run with a lease cannot be checked with "faults_known": false')
     if run.groups is not None:
         raise InvalidValue('lease: a run with a lease cannot have "groups"')
     if not lease.duration_s:
-        raise InvalidValue("lease.duration_s has to be more than 0")
+        raise InvalidValue("lease.duration_s must be greater than 0")
     if bool(voters) == (lease.store == "none"):
         has = "participants" if voters else "no participant"
         raise InvalidValue(f"lease.store is {lease.store!r}, but the ensemble has {has}")
@@ -292,22 +296,24 @@ def _check_settings(run: RunOp) -> None:
     for name, value in (("tick_ms", run.settings.tick_ms), ("init_limit", run.settings.init_limit),
                         ("sync_limit", run.settings.sync_limit)):  # fmt: skip
         if value <= 0:
-            raise InvalidValue(f"settings.{name} has to be more than 0, not {value}")
+            raise InvalidValue(f"settings.{name} must be greater than 0, not {value}")
     ticks = 4 * max(run.settings.init_limit, run.settings.sync_limit) + 2  # no fewer than any bound has
     if ticks * run.settings.tick_ms + run.settings.max_notification_interval_ms > SECONDS_MAX * 1000:
-        raise InvalidValue(f"settings: a bound that follows from them is above {SECONDS_MAX} s; give shorter times")
+        raise InvalidValue(
+            f"settings: these values result in a deadline of more than {SECONDS_MAX} s; use shorter times"
+        )
 
 
 def _check_members(group: str, members: list[str], run: RunOp) -> None:
     outsiders = [host for host in members if host not in run.ensemble]
     if outsiders or not members:
-        problem = f"{outsiders[0]!r} is not a host of the run's ensemble" if outsiders else "it has no members"
+        problem = f"{outsiders[0]!r} is not a host in the run's ensemble" if outsiders else "it has no members"
         raise InvalidValue(f"group {group!r}: {problem}")
 
 
 def _add_group(group_op: GroupOp, run: RunOp) -> None:
     if run.groups is None:
-        raise InvalidValue('"group": the run op has no "groups"; {} means that they are created later')
+        raise InvalidValue('"group": the run op has no "groups"; set it to {} if groups are created later')
     if group_op.group in run.groups:
         raise InvalidValue(f"group {group_op.group!r} already exists")
     _check_members(group_op.group, group_op.members, run)
@@ -326,7 +332,7 @@ def _check_membership(f: str, value: Reconfigure | Members, run: RunOp) -> None:
     hosts = [*value.voters, *value.learners] if isinstance(value, Members) else [value.host]
     if outsiders := [host for host in hosts if host not in run.ensemble]:
         advice = 'declare it there, with the role "spare" if it joins later'
-        raise InvalidValue(f"{f!r}: {outsiders[0]!r} is not a host of the run's ensemble; {advice}")
+        raise InvalidValue(f"{f!r}: {outsiders[0]!r} is not a host in the run's ensemble; {advice}")
     if len(set(hosts)) < len(hosts):
         raise InvalidValue(f"{f!r}: {max(hosts, key=hosts.count)} is listed twice")
     fixed = {
@@ -341,13 +347,15 @@ def _check_membership(f: str, value: Reconfigure | Members, run: RunOp) -> None:
 def _check_quorum(run: RunOp) -> None:
     for sid in run.quorum.weights:
         if not re.fullmatch("[0-9]{1,18}", sid):
-            raise InvalidValue(f"quorum.weights: {sid!r} is not a sid")
+            raise InvalidValue(f"quorum.weights: {sid!r} is not a server ID (sid)")
     if run.quorum.kind == "hierarchical":
         grouped = sorted(sid for group in run.quorum.groups.values() for sid in group)
         if grouped != sorted(run.sid(host) for host in run.voters):
-            raise InvalidValue("quorum.groups: every participant has to be in exactly one group")
+            raise InvalidValue("quorum.groups: every participant must be in exactly one group")
         if not any(run.quorum.weights.get(str(sid), 1) for sid in grouped):
-            raise InvalidValue("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
+            raise InvalidValue(
+                "quorum.weights: all weights are 0, so no quorum is possible; give at least one participant a weight"
+            )
 
 
 class MissingEpoch(InvalidValue):
@@ -362,9 +370,9 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
         if value.role != "LEADING":
             value.evidence = None
         if value.established and value.role != "LEADING":
-            raise InvalidValue('"established" is only for a leader')
+            raise InvalidValue('only a leader can be "established"')
         if value.established and value.epoch is None and not value.epoch_inferred and _needs_epochs(run):
-            raise MissingEpoch('an "established" leader needs its "epoch" if unique-leader is judged')
+            raise MissingEpoch('an "established" leader must have an "epoch" when unique-leader is enforced')
 
 
 def _needs_epochs(run: RunOp) -> bool:
@@ -392,4 +400,4 @@ def _check_fault(fault: FaultOp, f: str, run: RunOp) -> None:
 def _check_hosts(subject: str, hosts: list[Any], run: RunOp) -> None:
     for host in hosts:
         if not isinstance(host, str) or (host not in run.ensemble and host not in run.services):
-            raise InvalidValue(f"{subject}: {host!r} is not a host of the run's ensemble")
+            raise InvalidValue(f"{subject}: {host!r} is not a host in the run's ensemble")

@@ -33,7 +33,7 @@ class Record:
         """If malformed ops were skipped, the time in ns of the last op before the first of them."""
         self._changes: dict[str, list[Op]] = {}
         if (first.process, first.f) != ("controller", "run"):
-            raise InvalidValue('the first op has to be "run", by the process "controller"', first.index)
+            raise InvalidValue('the first op must be "run", from the process "controller"', first.index)
         self.first = replace(first)
         try:
             parse_value(self.first, None)
@@ -64,7 +64,10 @@ class Record:
         for op in ops:
             try:
                 if self.end is not None:
-                    raise InvalidValue('an op after "end", which is the last op of a run; remove it, or put "end" last')
+                    raise InvalidValue(
+                        'this op comes after "end", which must be the last op; remove it, '
+                        'or move "end" to the last line'
+                    )
                 if type(op.process) is int:
                     self.clients.append(op)
                 else:
@@ -81,7 +84,7 @@ class Record:
             self.cpu_waits.append(op)
             return
         if kind is RunOp:
-            raise InvalidValue("a second run op: a history holds only one run")
+            raise InvalidValue('this is a second "run" op, but a history can contain only one run')
         if kind is Reconfigure:
             self._check_change(op, op.value)
         elif kind is End:
@@ -93,14 +96,15 @@ class Record:
         for earlier in self._changes.setdefault(change.change, []):
             first: Reconfigure = earlier.value
             if op.type == "invoke":
-                raise InvalidValue(f"{subject} was invoked before; give each step a name of its own")
+                raise InvalidValue(f"{subject} was already invoked; give each step a unique name")
             if (first.action, first.host) != (change.action, change.host):
                 raise InvalidValue(
                     f"{subject} began as {first.action} of {first.host}, "
-                    f"and cannot complete as {change.action} of {change.host}"
+                    f"so it cannot complete as {change.action} of {change.host}"
                 )
             if {earlier.type, op.type} == {"ok", "fail"}:
                 raise InvalidValue(
-                    f"{subject} ended as {earlier.type!r} before, and now as {op.type!r}; it has one outcome"
+                    f"{subject} completed twice, as {earlier.type!r} and then as {op.type!r}; "
+                    "it can have only one outcome"
                 )
         self._changes[change.change].append(op)

@@ -78,13 +78,13 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
 def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] | None]]:
     names = {host: entry.name or host for host, entry in table.run.services.items()}
     for fact, extent in table.rows("service-down"):
-        reason = Reason("service-exited", f"the service {names.get(fact.host, fact.host)} had exited by itself")
+        reason = Reason("service-exited", f"the service {names.get(fact.host, fact.host)} had exited unexpectedly")
         yield reason, extent.may, users(table, fact.host) if fact.host in names else None
     names = {host: name for host, name in names.items() if host not in table.run.coordinators}
     for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS) if names else ():
         for service, user in ((fact.host, fact.peer or fact.host), (fact.peer, fact.host)):
             if service in names and user in users(table, service):
-                reason = Reason("service-faulted", f"a fault had hit the service {names[service]}, or a link to it")
+                reason = Reason("service-faulted", f"a fault had hit the service {names[service]} or a link to it")
                 yield reason, extent.may, users(table, user)
 
 
@@ -93,9 +93,12 @@ def reasons(table: Table) -> Iterator[Reason]:
     loops = {name: loop for name, loop in _loops(table.end).items() if loop.longest_up_s < STAYED_UP_S}
     loops = {name: loop for name, loop in loops.items() if loop.uses_servers}
     if len(loops) > 1 or any(not loop.succeeded for loop in loops.values()):
-        advice = "see why in services/, or leave out what the cluster does not need with `profiles: [unused]`"
+        advice = (
+            "see the logs in services/, or disable services that the cluster does not need with `profiles: [unused]`"
+        )
         problem = (
-            f"{join_with_and(list(loops))} never stayed up, so {table.run.cluster_under_test} ran without their users"
+            f"{join_with_and(list(loops))} kept exiting, "
+            f"so {table.run.cluster_under_test} ran without the services that use it"
         )
         yield Reason("never-stayed-up", f"{problem}; {advice}")
 
@@ -119,16 +122,16 @@ def describe(end: End | None) -> str:
 
 def _sentences(end: End) -> Iterator[str]:
     if end.services:
-        yield f"Ran as services, with no promises: {join_with_and(list(end.services))}."
+        yield f"Supporting services (not checked): {join_with_and(list(end.services))}."
     yield from (f"The service {_describe_exits(name, one)}." for name, one in end.services.items() if one.exits)
     if end.setup_s:
-        yield f"Set-up, which is not judged: {format_duration(end.setup_s)}."
+        yield f"Setup time (not checked): {format_duration(end.setup_s)}."
     if end.setup_exits:
         counts = join_with_and([f"{host} {plural(count, 'time')}" for host, count in end.setup_exits.items()])
-        yield f"Exited before they first joined, and were restarted by their policy: {counts}."
+        yield f"Servers that exited during setup and were restarted by their restart policy: {counts}."
 
 
 def _describe_exits(name: str, service: ServiceEnd) -> str:
     fate = "was restarted" if service.restarted else "stayed down"
     words = f" ({service.last_line[:200]!r})" if service.last_line else ""
-    return f"{name} exited by itself {plural(service.exits, 'time')}{words}, and {fate}"
+    return f"{name} exited unexpectedly {plural(service.exits, 'time')}{words} and {fate}"

@@ -114,11 +114,11 @@ def notes(table: Table) -> list[str]:
         own = [period for period in periods(table) if period.host == host]
         total_ns = sum(max(0, min(period.until, table.last_time) - period.since) for period in own)
         longest_ns = max(period.reported_ns or 0 for period in own)
-        late = f"; late by up to {seconds(longest_ns)} s" if longest_ns else ""
+        late = f"; delays of up to {seconds(longest_ns)} s" if longest_ns else ""
         frequency = "once" if len(own) == 1 else plural(len(own), "time")
-        what, role = ("its delays are", "candidate") if host in table.run.candidates else ("that time is", "server")
+        what, role = ("these delays are", "candidate") if host in table.run.candidates else ("that time is", "server")
         sentences.append(
-            f"{host} was starved of CPU time for {seconds(total_ns)} s ({frequency}{late}); "
-            f"{what} not held against its {role}"
+            f"{host} was short of CPU time for {seconds(total_ns)} s ({frequency}{late}); "
+            f"{what} not counted against the {role}"
         )
     return sentences

@@ -34,7 +34,10 @@ def defects(table: Table) -> list[Uncertainty]:
         message = f"{plural(lines, 'line')} {'is' if lines == 1 else 'are'} missing from the history"
         found.append(Uncertainty(Reason("events-missing", message), ("lines", "absence", "exit", "wait")))
     if late := list(_out_of_order(table)):
-        reason = Reason("events-missing", f"ops are out of their host's order: {[op.index for op in late[:10]]}")
+        reason = Reason(
+            "events-missing",
+            f"some ops are out of order according to their host's clock: {[op.index for op in late[:10]]}",
+        )
         found.append(Uncertainty(reason, ("order", "absence", "wait"), hosts=frozenset(str(op.process) for op in late)))
     for host, why in table.end.impaired.items() if table.end else ():
         if host in table.run.ensemble:
@@ -64,7 +67,9 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
     for host in table.run.voters:
         reports = table.by_host("state", "started", "stopped")[host]
         until = min([table.when("down", of=host).sure.first_from(-FOREVER), *(op.latest for op in reports[:1])])
-        yield Uncertainty(Reason("uncertain", f"no report had arrived from {host}", (host,)), ("wait",), until=until)
+        yield Uncertainty(
+            Reason("uncertain", f"{host} had not reported its state yet", (host,)), ("wait",), until=until
+        )
 
 
 def _affects_from(table: Table, invoke: Op) -> int:
@@ -85,16 +90,16 @@ def _missing_events(table: Table) -> dict[str, str]:
         stream = table.end.streams.get(host)
         if stream is None or stream.sent is None or stream.received is None:
             if server.role != "spare" or table.report_at(host, FOREVER):
-                missing[host] = f"it is unknown how many events {host} sent"
+                missing[host] = f"the number of events that {host} sent is unknown"
         elif stream.sent not in (stream.received, stream.received + len(unreadable.get(host, ()))):
-            missing[host] = f"{host} sent {plural(stream.sent, 'event')} and {stream.received} arrived"
+            missing[host] = f"{host} sent {plural(stream.sent, 'event')} but {stream.received} arrived"
     return missing
 
 
 def _describe_unreadable(host: str, ops: list[Op]) -> str:
     why = ops[0].value.get("why") if isinstance(ops[0].value, dict) else None
     detail = f" ({textwrap.shorten(why, WHY_CHARS, placeholder='...')})" if why and isinstance(why, str) else ""
-    return f"{plural(len(ops), 'line')} of {host} could not be used{detail}"
+    return f"{plural(len(ops), 'line')} from {host} could not be parsed{detail}"
 
 
 def _out_of_order(table: Table) -> Iterator[Op]:

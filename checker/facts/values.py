@@ -133,12 +133,12 @@ class Values:
             elif op.type == "fail":
                 self.failed.setdefault(value, op)
             elif first is not op and op.type == "invoke":
-                advice = "a value is created once, and its invoke comes first"
-                raise InvalidValue(f"'create' of {value} was invoked or answered before; {advice}", op.index)
+                advice = "each value may be created only once, and its invoke must come first"
+                raise InvalidValue(f"'create' of {value} was already invoked or completed; {advice}", op.index)
         for value in sorted(self.failed.keys() & self.acknowledged.keys()):
             before, now = sorted([self.failed[value], self.acknowledged[value]], key=attrgetter("index"))
-            message = f"'create' of {value} ended as {before.type!r} before, and now as {now.type!r}"
-            raise InvalidValue(f"{message}; it has one outcome", now.index)
+            message = f"'create' of {value} completed twice, as {before.type!r} and then as {now.type!r}"
+            raise InvalidValue(f"{message}; it can have only one outcome", now.index)
 
     def _add_listings(self, ops: list[Op]) -> None:
         invokes = {}
@@ -179,9 +179,9 @@ class Values:
     def _add_answer(self, invoke: Op | None, ok: Op) -> None:
         key, result = ok.value if type(ok.value) is list and len(ok.value) == 2 else (None, None)
         if type(key) is not int or key < 0:
-            raise InvalidValue(f"the value of 'read' has to be [key, result], not {ok.value!r}", ok.index)
+            raise InvalidValue(f"the value of 'read' must be [key, result], not {ok.value!r}", ok.index)
         if result is not None and type(result) is not int:
-            raise InvalidValue(f"the result of 'read' has to be a number or null, not {result!r}", ok.index)
+            raise InvalidValue(f"the result of 'read' must be a number or null, not {result!r}", ok.index)
         self.answered += 1
         commit = self.commits.get(key, ok)
         if result is not None and result != key:
@@ -214,7 +214,7 @@ def _parse_ranges(ok: Op) -> Intervals:
     try:
         ranges = msgspec.convert(ok.value, list[tuple[int, int]])
     except msgspec.ValidationError as error:
-        raise InvalidValue(f"the value of 'read-all' has to be [[first, last], ...]: {error}", ok.index) from None
+        raise InvalidValue(f"the value of 'read-all' must be [[first, last], ...]: {error}", ok.index) from None
     before = -1
     for first, last in ranges:
         if first <= before or last < first:
@@ -222,7 +222,7 @@ def _parse_ranges(ok: Op) -> Intervals:
             raise InvalidValue(message, ok.index)
         before = last
     if ok.server is None:
-        raise InvalidValue("'read-all' needs \"server\", a host of the run's ensemble, not None", ok.index)
+        raise InvalidValue("'read-all' needs a \"server\" field that names a host in the run's ensemble", ok.index)
     return Intervals((first, last + 1) for first, last in ranges)
 
 
@@ -285,7 +285,7 @@ def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
         try:
             repeated = msgspec.convert(read.value, set[int])
         except msgspec.ValidationError as error:
-            raise InvalidValue(f"the value of 'repeats' has to be a list of numbers: {error}", read.index) from None
+            raise InvalidValue(f"the value of 'repeats' must be a list of numbers: {error}", read.index) from None
         if written := sorted(value for value in repeated if value in of(table).tried):
             yield read, written
 

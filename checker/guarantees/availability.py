@@ -57,8 +57,8 @@ RECOVERY_NAMES: Final = {"majority": "majority recovery", "everyone": "full reco
 RECENT_NS: Final = 2_000_000_000
 """A write this long before the end of a recovery phase counts, even if the clients' timeout is shorter."""
 ERROR_CHARS: Final = 200
-FEW_TRIES: Final = Reason("few-tries", "clients did not keep trying where a write had to succeed")
-CHANGING: Final = Reason("uncertain", "a change of members was undecided then")
+FEW_TRIES: Final = Reason("few-tries", "clients did not keep trying on the servers that should have accepted writes")
+CHANGING: Final = Reason("uncertain", "a membership change was pending at the time")
 
 
 class Failure(NamedTuple):
@@ -95,7 +95,10 @@ def check(table: Table) -> Result:
     for wait in waits.overdue:
         _report_violation(table, findings, wait)
     spans = [(wait.since + table.run.convergence_ns, wait.until) for wait, _ in waits.unclear]
-    uncertainties = [*zip(waits.reasons("acknowledged no write"), spans, strict=True), *_missing_recoveries(table)]
+    uncertainties = [
+        *zip(waits.reasons("did not acknowledge any write"), spans, strict=True),
+        *_missing_recoveries(table),
+    ]
     reasons = [
         Reason(reason.code, reason.message + _describe_error(_failures(table, *span)), reason.servers)
         for reason, span in uncertainties
@@ -119,11 +122,11 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
         failures = [Failure(op.time, op.time, op, counts=True) for op in ops]
         message = (
             f"no write through {ops[0].via} succeeded for {seconds(wait.until - wait.since)} s "
-            f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} took writes, "
-            f"and no fault was in the way{_describe_error(failures)}"
+            f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} was accepting writes "
+            f"and no fault affected that route{_describe_error(failures)}"
         )
         findings.add_wait(DID_NOT_RECONNECT, message, _proof(failures), wait)
-    return waits.reasons("passed no write of the application's client on")
+    return waits.reasons("did not serve any of the application's writes")
 
 
 # ---- the two readings ------------------------------------------------------------------------------------------------
@@ -246,7 +249,7 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
     for phase, (began, ended) in phases.items():
         if not majorities.where(lambda one: one and not one.is_read_only).overlapping(began, ended):
             continue
-        reason = Reason("no-recovery", f"{RECOVERY_NAMES[phase]} did not end with an acknowledged write")
+        reason = Reason("no-recovery", f"no write was acknowledged at the end of the {RECOVERY_NAMES[phase]} phase")
         duty = next((duty for duty in reversed(duties) if duty.since < ended), None)
         if duty is None or duty.until < began:
             if not table.when("no-clients").may.overlapping(began, ended) and not writes.load(table).touches(
@@ -266,11 +269,11 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
 
 def _why_no_writes(table: Table) -> str:
     if clients.of_class(table, "conditional") and table is table.written:
-        return "all writes were conditional, and were refused"
+        return "all writes were conditional, and all were rejected"
     custom = [f.removeprefix(PREFIX) for f in clients.by_name(table) if f.startswith(PREFIX)]
     if not custom or table is not table.written:
         return "no client tried to write"
-    advice = "list the writes in [workload] writes" if table.run.workload else "only those of a workload count"
+    advice = "list the writes in [workload] writes" if table.run.workload else "only writes made by a workload count"
     return f"none of your operations ({', '.join(custom[:5])}) is known to be a write; {advice}"
 
 
@@ -278,8 +281,8 @@ def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
     failures = [one for one in _failures(table, wait.since, wait.until) if one.counts]
     gray, hosts = gray_faults.beside(table, wait), sorted(wait.duty.hosts, key=table.run.sid)
     message = (
-        f"{', '.join(hosts)} acknowledged no write for {seconds(wait.until - wait.since)} s"
-        f"{f' beside {gray_faults.describe(gray)}' if gray else ''} ({wait.describe_deadline()}), "
+        f"{', '.join(hosts)} did not acknowledge any write for {seconds(wait.until - wait.since)} s"
+        f"{f' with {gray_faults.describe(gray)}' if gray else ''} ({wait.describe_deadline()}), "
         f"although clients kept trying{_describe_error(failures)}"
     )
     findings.add_wait(NOT_SERVING, message, _proof(failures), wait, gray)
@@ -314,8 +317,8 @@ def _dns_outages(table: Table, duty: Duty) -> Iterator[Violation]:
 NOT_SERVING = ViolationType(
     code="not-serving",
     severity="medium",
-    title="a healthy majority acknowledged no write",
-    impact=lambda of: f"No write succeeded for {of.duration} with a healthy majority",
+    title="a healthy majority did not accept writes",
+    impact=lambda of: f"No write succeeded for {of.duration} despite a healthy majority",
     rank=17,
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
@@ -323,8 +326,10 @@ NOT_SERVING = ViolationType(
 DID_NOT_RECONNECT = ViolationType(
     code="did-not-reconnect",
     severity="medium",
-    title="the application did not find the primary",
-    impact=lambda of: f"The application could not write for {of.duration}, although the {of.words.leader} took writes",
+    title="the application did not reconnect to the primary",
+    impact=lambda of: (
+        f"The application could not write for {of.duration}, although the {of.words.leader} accepted writes"
+    ),
     rank=19,
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
@@ -333,12 +338,12 @@ DID_NOT_RECONNECT = ViolationType(
 
 GUARANTEE = Guarantee(
     name="availability",
-    statement="A majority that is up, not paused and fully connected acknowledges a write within the time bound.",
+    statement="A majority that is up, not paused and fully connected acknowledges a write within the deadline.",
     category="liveness",
     check=check,
     violation_types=(NOT_SERVING, DID_NOT_RECONNECT),
     needs=("clients", "deadlines"),
     declared_with="convergence",
-    stat_labels={"deadline_s": "time bound", "longest_gap_s": "longest wait of a healthy majority for a write"},
+    stat_labels={"deadline_s": "deadline", "longest_gap_s": "longest time without a write despite a healthy majority"},
     condition="no acknowledged write",
 )

@@ -49,8 +49,8 @@ from onethrone.checker.waits import Duty, Wait, measure
 DEADLINE_MIN_NS: Final = 10_000_000_000
 """Short timeouts make an election faster, but not the copying of data."""
 GAINING: Final = Reason("catching-up", "it was visibly still catching up")
-INTERRUPTED: Final = Reason("catching-up", "it or its group had to rejoin meanwhile")
-FEW_READS: Final = Reason("catching-up", "clients did not keep asking it")
+INTERRUPTED: Final = Reason("catching-up", "it had to rejoin or a new leader was elected during that time")
+FEW_READS: Final = Reason("catching-up", "clients did not keep reading from it")
 
 
 class Miss(NamedTuple):
@@ -91,7 +91,7 @@ def check(table: Table) -> Result:
         waits = measure(table.written, mild, harsh)
         for wait in waits.overdue:
             _report_violation(findings, wait, misses)
-        reasons += waits.reasons("did not serve what the others hold")
+        reasons += waits.reasons("did not serve up-to-date reads")
         if met_at == FOREVER and not (waits.overdue or waits.unclear) and _has_missed_its_last(table, host, misses):
             reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
         longest_s = max(longest_s, waits.longest_s)
@@ -220,7 +220,7 @@ def _report_violation(findings: Findings, wait: Wait, misses: list[Miss]) -> Non
     answers = [one.answer for one in misses if one.invoke.time <= wait.until and one.answer.time >= wait.since]
     error = next((f"; clients got {op.error[:200]!r}" for op in reversed(answers) if op.error), "")
     message = (
-        f"{host} did not serve what the others hold for {seconds(wait.until - wait.since)} s "
+        f"{host} did not serve up-to-date reads for {seconds(wait.until - wait.since)} s "
         f"({wait.describe_deadline()}), although all faults were healed and it had rejoined{error}"
     )
     findings.add_wait(NOT_CAUGHT_UP, message, [op.index for op in (*answers[:1], *answers[-1:])], wait)
@@ -231,8 +231,8 @@ def _report_violation(findings: Findings, wait: Wait, misses: list[Miss]) -> Non
 NOT_CAUGHT_UP = ViolationType(
     code="not-caught-up",
     severity="medium",
-    title="a member did not catch up after full recovery",
-    impact=lambda of: f"{of.worst_servers} did not catch up for {of.duration} after full recovery",
+    title="a member did not catch up after all faults were healed",
+    impact=lambda of: f"{of.worst_servers} did not catch up for {of.duration} after all faults were healed",
     rank=18,
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
@@ -241,13 +241,15 @@ NOT_CAUGHT_UP = ViolationType(
 
 GUARANTEE = Guarantee(
     name="catch-up",
-    statement="After recovery, each member that served reads serves what the {leader} holds within the time bound.",
+    statement=(
+        "After all faults are healed, every member that serves reads catches up with the {leader} within the deadline."
+    ),
     category="liveness",
     check=check,
     violation_types=(NOT_CAUGHT_UP,),
     needs=("clients", "deadlines"),
     declared_with="convergence",
     per_group=False,
-    stat_labels={"deadline_s": "time bound", "longest_s": "longest wait for a member to catch up"},
+    stat_labels={"deadline_s": "deadline", "longest_s": "longest time for a member to catch up"},
     condition="a member that has not caught up",
 )

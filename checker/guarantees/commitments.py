@@ -34,7 +34,10 @@ from onethrone.checker.interface import ViolationType
 from onethrone.checker.results import Reason
 from onethrone.checker.schema import Granted, RunOp
 
-UNWITNESSED = Reason("unwitnessed", "a line in a log may precede the sync, and no other server shows that it acted")
+UNWITNESSED = Reason(
+    "unwitnessed",
+    "the server may have logged this state before syncing it, and no other server is known to have relied on it",
+)
 
 SYNC_NS = 1_000_000_000
 """The time that a healthy server gets for a sync, unless its failure detection takes longer."""

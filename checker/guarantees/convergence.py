@@ -51,8 +51,10 @@ from onethrone.checker.waits import Duty, Measurement, Wait, measure
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 RECOVERY_PHASES: Final = {
-    "majority": "the run never showed majority recovery (a healthy majority with one leader while faults remain)",
-    "everyone": "the run never showed full recovery (all voters with one leader after all faults ended)",
+    "majority": (
+        "majority recovery was never observed (a healthy majority agreeing on a leader while faults are still active)"
+    ),
+    "everyone": "full recovery was never observed (all voters agreeing on a leader after all faults are healed)",
 }
 """The two phases that end a run, each with the reason to give if no convergence was seen in it."""
 FIRST_ATTEMPT_NS: Final = 30_000_000_000
@@ -64,7 +66,7 @@ def check(table: Table) -> Result:
     findings = Findings(table, GUARANTEE.name)
     stats, reasons = check_waits(table, findings, NO_LEADER, is_gray=False)
     stats |= {"failovers": failovers.among_servers(table), **account.stats(table)}
-    untested = "" if stats["proving"] else "no healthy majority lasted long enough to elect a leader"
+    untested = "" if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
     result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
     result.dns_outages = list(dns_outages.of_leaders(table))
     return result
@@ -90,7 +92,7 @@ def check_waits(
         "short": len(duties) - proving,
         "longest_without_leader_s": own.longest_s,
     }
-    return stats, own.reasons("had no common leader")
+    return stats, own.reasons("did not agree on a leader")
 
 
 def _is_gray(table: Table, span: Wait | Duty) -> bool:
@@ -191,12 +193,12 @@ def _gave_up(table: Table, host: str) -> Intervals:
 
 
 def _slow_boots(table: Table) -> Iterator[Reason]:
-    deadline = f"bound {seconds(table.run.boot_deadline_ns)} s"
+    deadline = f"boot deadline {seconds(table.run.boot_deadline_ns)} s"
     for host in table.run.ensemble if table.group is None else table.run.voters:
         boot_ns = max((boot.length_ns for boot in boots(table, host)), default=0)
         if boot_ns > table.run.boot_deadline_ns:
             yield Reason(
-                "slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({deadline})", (host,)
+                "slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting its state ({deadline})", (host,)
             )
 
 
@@ -264,24 +266,22 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
         roles = _describe_members(table, members, leading, time)
     else:
         roles = _describe(table, sorted(now.voters, key=table.run.sid), time)
-    lack = "common leader" if is_apart else "leader"
+    problem = "did not agree on a leader" if is_apart else "had no leader"
     if brief := sum(not _primary_stays(table, *span) for span in duty.paused.overlapping(wait.since, wait.until)):
-        lack, roles = (
-            "lasting leader",
-            f"{plural(brief, 'leader')} fell within {seconds(table.run.detection_ns)} s; {roles}",
-        )
+        problem = "had no stable leader"
+        roles = f"{plural(brief, 'leader')} lost leadership within {seconds(table.run.detection_ns)} s; {roles}"
     failover = _failover_numbers(now, duty.hosts) if isinstance(now, PrimaryConditions) else {}
     lost = now.majority.primary if "eligible" in failover and now.majority else None
-    outage = f"nobody replaced {lost}" if lost else f"{', '.join(members)} had no {lack}"
+    outage = f"no replica took over from {lost}" if lost else f"{', '.join(members)} {problem}"
     roles = _describe(table, members, time) if lost else roles
     if obstacle := describe_obstacle(failover):
-        roles += f"; the settings rule out every failover: {obstacle}"
+        roles += f"; the configuration makes failover impossible: {obstacle}"
     for host in members if table.run.replication else ():
         if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
-            roles += f"; {host} kept reporting {reported_errors.quote(errors)}"
+            roles += f"; {host} kept logging {reported_errors.quote(errors)}"
     edges = table.ops_around(wait.since, wait.until)
     message = (
-        f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
+        f"{f'with {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
         f"{seconds(wait.until - wait.since)} s "
         f"({_ending(table, wait)}; {wait.describe_deadline()}; from op {edges[0]}): {roles}"
     )
@@ -311,8 +311,8 @@ def describe_obstacle(numbers: Mapping[str, float]) -> str:
     """Returns which settings rule out every failover, given the numbers of a violation; or nothing."""
     if "coordinators_needed" in numbers:
         left = plural(int(numbers["coordinators"]), "coordinator")
-        return f"a quorum of {numbers['coordinators_needed']} with only {left} left"
-    return "no replica may be promoted" if numbers.get("eligible") == 0 else ""
+        return f"the quorum is {numbers['coordinators_needed']}, with only {left} left"
+    return "no replica is eligible for promotion" if numbers.get("eligible") == 0 else ""
 
 
 def _was_elected(table: Table, wait: Wait) -> bool:
@@ -323,15 +323,15 @@ def _was_elected(table: Table, wait: Wait) -> bool:
 
 def _ending(table: Table, wait: Wait) -> str:
     if _was_elected(table, wait):
-        return "until one was elected"
+        return "until a leader was elected"
     if wait.until == table.checked_until:
         return "until the history ended"
-    return "until the majority changed" if wait.until == wait.duty.until else "and longer"
+    return "until the majority changed" if wait.until == wait.duty.until else "possibly longer"
 
 
 def _describe_members(table: Table, members: list[str], leading: list[str], time: int) -> str:
     if len(leading) != 1:
-        head = f"{len(leading)} of them lead" if leading else "none of them leads"
+        head = f"{len(leading)} of them claim to be leader" if leading else "none of them is leader"
         return f"{head}: {_describe(table, members, time)}"
     followers = dict(parties(table, "recorded").at(time)).get(leading[0], frozenset(leading))
     others = [host for host in members if host not in followers and time not in table.when("undecided", of=host).may]
@@ -367,19 +367,25 @@ def _describe_state(table: Table, host: str, time: int) -> str:
 
 def _no_leader(of: Phrases) -> str:
     if obstacle := describe_obstacle(of.worst.numbers):
-        return f"No {of.words.leader} for {of.duration}, since the settings rule out a failover: {obstacle}"
+        return (
+            f"No {of.words.leader} for {of.duration}, because the configuration makes failover impossible: {obstacle}"
+        )
     if "eligible" in of.worst.numbers:
         return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
     if "replicas" in of.worst.numbers and of.worst.numbers.get("leaders") == 1:
-        return f"A healthy replica did not follow the {of.words.leader} for {of.duration}"
-    common = "common " if of.worst.numbers.get("leaders") else ""
-    common = "lasting " if of.worst.numbers.get("brief_leaders") else common
-    return f"No {common}{of.words.leader} for {of.duration} with a healthy majority"
+        return f"A healthy replica not following the {of.words.leader} for {of.duration}"
+    if of.worst.numbers.get("brief_leaders"):
+        missing = f"stable {of.words.leader}"
+    elif of.worst.numbers.get("leaders"):
+        missing = f"agreement on a {of.words.leader}"
+    else:
+        missing = of.words.leader
+    return f"No {missing} for {of.duration} despite a healthy majority"
 
 
 def _held(summary: GuaranteeSummary) -> str:
     deadline_s = summary.result.stats["deadline_s"]
-    return f"every healthy majority had a {summary.words.leader} within the bound of {deadline_s} s"
+    return f"every healthy majority had a {summary.words.leader} within the deadline of {deadline_s} s"
 
 
 def _went_without_leader(result: Result) -> bool:
@@ -393,8 +399,9 @@ def _went_without_leader(result: Result) -> bool:
 NO_LEADER = ViolationType(
     code="no-leader",
     severity="medium",
-    title="a healthy majority had no common leader",
+    title="a healthy majority did not agree on a leader",
     impact=_no_leader,
+    headline="{cluster} had {impact}",
     rank=10,
     extent=by_number("duration_s"),
     data_fault_rule="outage",
@@ -403,7 +410,9 @@ NO_LEADER = ViolationType(
 
 GUARANTEE = Guarantee(
     name="convergence",
-    statement="A majority that is up, not paused and fully connected agrees on a {leader} within the time bound.",
+    statement=(
+        "A majority that is up, not paused and fully connected agrees on a {leader} within the failover deadline."
+    ),
     category="liveness",
     check=check,
     violation_types=(NO_LEADER,),
@@ -411,18 +420,18 @@ GUARANTEE = Guarantee(
     deadline=DeadlineSpec("convergence_s", longest_stat="longest_without_leader_s"),
     warns_if_unenforced=_went_without_leader,
     stat_labels={
-        "deadline_s": "time bound",
-        "windows": "periods with a connected majority",
-        "proving": "periods that tested it",
-        "short": "periods too short to tell",
-        "longest_without_leader_s": "longest wait that counted against the bound",
+        "deadline_s": "failover deadline",
+        "windows": "periods with a healthy majority",
+        "proving": "periods long enough to check",
+        "short": "periods too short to check",
+        "longest_without_leader_s": "longest time counted against the deadline",
         **account.LABELS,
         "led_s": "time with a leader",
-        "waiting_s": "time waiting to agree",
-        "faulted_s": "time in which faults left no majority",
-        "explained_s": "time excused by slow hosts",
-        "unobserved_s": "time not observed",
+        "waiting_s": "time electing or joining a leader",
+        "faulted_s": "time without a healthy majority",
+        "explained_s": "time lost to slow hosts",
+        "unobserved_s": "time in an unknown state",
     },
-    condition="no common {leader}",
+    condition="no agreement on a {leader}",
     held=_held,
 )

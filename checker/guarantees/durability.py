@@ -44,7 +44,7 @@ PROVEN_MAX: Final = 10
 """Maximum number of lost values for which a violation also names the ops that committed them."""
 LATE_FACTOR: Final = 10
 """An acknowledgement is late if it took more than this many times the median."""
-UNEXPOSED: Final = f"no write was acknowledged during a fault, or in the {FRESH_NS / 1e9:g} s before one"
+UNEXPOSED: Final = f"no write was acknowledged during a fault or in the {FRESH_NS / 1e9:g} s before one"
 
 
 def check(table: Table) -> Result:
@@ -89,8 +89,8 @@ def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
         proofs = [ops.get(value) for value in lost[:PROVEN_MAX] for ops in (known.commits, known.acknowledged)]
         finding = findings.new(
             LOST_WRITE,
-            f"{len(lost)} committed value{'s are' if len(lost) > 1 else ' is'} lost on {read.server}: "
-            f"{_listed(lost, len(lost))} (acknowledged or read before, not in the final read, op {read.index})",
+            f"{len(lost)} committed value{'s are' if len(lost) > 1 else ' is'} missing on {read.server}: "
+            f"{_listed(lost, len(lost))} (acknowledged or read earlier, but not in the final read at op {read.index})",
             [op.index for op in (read, *proofs) if op],
             [str(read.server)],
             read.time,
@@ -128,7 +128,7 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> N
     advice = failover_cost.OWN_LOSS if failover_cost.is_own_loss(table, window, lost) else advice
     limit = "".join(f"; the limit is {name} = {limit:g}" for name, (_, limit) in stated.items())
     message = (
-        f"the final read of the {table.run.words.leader} {read.server} (op {read.index}) lacks "
+        f"the final read from the {table.run.words.leader} {read.server} (op {read.index}) is missing "
         f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}"
         f"{advice}{limit}"
     )
@@ -165,13 +165,15 @@ def _add_duplicates(table: Table, findings: Findings) -> None:
         retried = [value for value in repeated if took_ns.get(value, FOREVER) > late_ns]
         write = known.tried[(retried or repeated)[0]]
         message = (
-            f"{read.server} lists {plural(len(repeated), 'value')} more than once, although each write was sent once: "
+            f"{read.server} returned {plural(len(repeated), 'value')} more than once, "
+            "although each was written only once: "
             f"{_listed(repeated, len(repeated))} (op {read.index})"
         )
         ops, numbers = [write.index, read.index], {"values": len(repeated), "first": write.value}
         finding = findings.new(DUPLICATE_WRITE, message, ops, [str(read.server)], read.time, **numbers)
         uncertainty = Reason(
-            "repeated-values", "the writes were acknowledged promptly, so read_all may just repeat them"
+            "repeated-values",
+            "the writes were acknowledged promptly, so the duplicates may come from read_all rather than from retries",
         )
         causes = impact.causes_of_disorder(table, [read], write.time)
         findings.append(finding, ["presence"], None if 2 * len(retried) > len(repeated) else uncertainty, causes)
@@ -207,9 +209,11 @@ def _unread(table: Table) -> Iterator[Reason]:
         unread = [] if failover_cost.is_counted(table) else [replicas.primaries(table).at(table.shutdown_at)]
     cause = next((f"; on {host}: {op.error}" for host in unread if (op := answers.get(host)) and op.error), "")
     if not read:
-        yield Reason("no-final-read", f"there is no final read (a read-all during or after full recovery){cause}")
+        yield Reason(
+            "no-final-read", f"there is no final read (a read of all values after all faults are healed){cause}"
+        )
     elif unread:
-        yield Reason("no-final-read", f"no final read of {', '.join(unread)}{cause}", tuple(unread))
+        yield Reason("no-final-read", f"no final read from {', '.join(unread)}{cause}", tuple(unread))
 
 
 def _listed(first_values: list[int], total: int) -> str:
@@ -231,13 +235,14 @@ def _lost_writes(of: Phrases) -> str:
         return "".join(parts)
     only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
     acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
-    verb = "Lost"
+    where = ""
     if any("diverged" in violation.numbers for violation in of.violations):
-        verb = f"The servers diverged; {of.servers} lacks" if len(of.hosts) == 1 else "The servers diverged, and lack"
+        where = f" on {of.servers if len(of.hosts) == 1 else 'at least one server'} (the servers diverged)"
     if only_read and not acknowledged:
-        return f"{verb} {plural(only_read, 'write')} that clients had read"
-    more = f", and {only_read:,} more that clients had read" if only_read else ""
-    return f"{verb} {acknowledged:,} of {plural(int(numbers.get('acknowledged', 0)), 'acknowledged write')}{more}"
+        return f"Lost {plural(only_read, 'write')} that clients had read{where}"
+    total = plural(int(numbers.get("acknowledged", 0)), "acknowledged write")
+    more = f", plus {only_read:,} more that clients had read" if only_read else ""
+    return f"Lost {acknowledged:,} of {total}{where}{more}"
 
 
 def _values_read(of: Phrases) -> str:
@@ -248,10 +253,10 @@ def _values_read(of: Phrases) -> str:
 
 def _held(summary: GuaranteeSummary) -> str:
     stats = summary.result.stats
-    values = plural(stats["acknowledged"], "acknowledged value")
+    values = plural(stats["acknowledged"], "acknowledged write")
     if "lost" in stats:  # the headline says how many
-        return f"{stats['exposed_to_fault']:,} of {values} met a fault"
-    return f"none of {values} was lost ({stats['exposed_to_fault']:,} met a fault)"
+        return f"{stats['exposed_to_fault']:,} of {values} happened during or just before a fault"
+    return f"none of {values} was lost ({stats['exposed_to_fault']:,} during or just before a fault)"
 
 
 def _unharmed(summary: GuaranteeSummary) -> str:
@@ -262,14 +267,15 @@ def _unharmed(summary: GuaranteeSummary) -> str:
 def _dirty_reads(summary: GuaranteeSummary) -> str:
     if not (count := summary.result.stats.get("dirty_reads")):
         return ""
-    return f"Dirty reads: clients read {plural(count, 'unacknowledged value')} that later vanished."
+    return f"Dirty reads: clients read {plural(count, 'unacknowledged value')} that later disappeared."
 
 
 LOST_WRITE = ViolationType(
     code="lost-write",
     severity="critical",
-    title="committed values were lost",
+    title="committed writes were lost",
     impact=_lost_writes,
+    headline="{cluster} {impact}",
     rank=10,
     extent=by_number("lost"),
 )
@@ -285,8 +291,8 @@ ABORTED_READ = ViolationType(
 GARBAGE_READ = ViolationType(
     code="garbage-read",
     severity="critical",
-    title="a read returned a value that nobody wrote",
-    impact=lambda of: f"Clients read {_values_read(of)} that nobody wrote",
+    title="a read returned a value that was never written",
+    impact=lambda of: f"Clients read {_values_read(of)} that no client wrote",
     rank=30,
     data_fault_rule="corrupt read",
 )
@@ -296,6 +302,7 @@ DUPLICATE_WRITE = ViolationType(
     severity="critical",
     title="a write was applied twice",
     impact=lambda of: f"Applied {plural(int(of.worst.numbers.get('values', 1)), 'write')} more than once",
+    headline="{cluster} {impact}",
     rank=66,
     extent=by_number("values"),
 )
@@ -312,12 +319,13 @@ GUARANTEE = Guarantee(
     stat_labels={
         "creates": "writes sent",
         "acknowledged": "writes acknowledged",
-        "lost": "of these, writes that the primary lacks",
-        "exposed_to_fault": "of these, writes that met a fault",
-        "dirty_reads": "values that were only read, and then vanished",
+        "lost": "acknowledged writes missing on the primary",
+        "exposed_to_fault": "writes acknowledged during or just before a fault",
+        "reads": "reads answered",
+        "dirty_reads": "unacknowledged values that were read and later disappeared",
         "longest_without_write_s": "longest time without an acknowledged write",
-        "without_write_from_s": "that time began at",
-        "application_wait_s": "longest time in which an application could not write",
+        "without_write_from_s": "longest write outage began at",
+        "application_wait_s": "longest write outage for the application",
     },
     held=_held,
     warns_if_unenforced=lambda result: any("window_s" not in one.numbers for one in result.violations),

@@ -91,7 +91,9 @@ def _restarts_below(table: Table, reports: list[Op]) -> Iterator[Loss]:
 
 def _add_decrease(findings: Findings, noun: str, loss: Loss) -> None:
     old, new = loss.lost, loss.later
-    message = f"{new.op.process}'s {noun} fell from {old.epoch} (op {old.op.index}) to {new.epoch} (op {new.op.index})"
+    message = (
+        f"{new.op.process}'s {noun} decreased from {old.epoch} (op {old.op.index}) to {new.epoch} (op {new.op.index})"
+    )
     loss.report(findings, EPOCH_DECREASED, message, previous_epoch=old.epoch, epoch=new.epoch)
 
 
@@ -127,7 +129,9 @@ EPOCH_NOT_ACCEPTED = ViolationType(
 
 GUARANTEE = Guarantee(
     name="epochs",
-    statement="A server's {epoch} never decreases, and it enters no {epoch} that it has not accepted.",
+    statement=(
+        "A server's {epoch} never decreases, and the server never enters a new {epoch} without accepting it first."
+    ),
     category="safety",
     check=check,
     violation_types=(EPOCH_DECREASED, EPOCH_NOT_ACCEPTED),

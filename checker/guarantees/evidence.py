@@ -54,7 +54,7 @@ def check(table: Table) -> Result:
             reasons += _check_evidence(table, findings, leadership, lacking, shown)
     checked = sum(leadership.established is not None for leadership in leaderships(table))
     if not checked:
-        reasons.append(Reason("no-leader-ever", "no leader was established, so there is no evidence to check"))
+        reasons.append(Reason("no-leader-ever", "no leader was elected, so there is no quorum to check"))
     return findings.result({"leaderships": checked}, reasons)
 
 
@@ -115,16 +115,16 @@ def _check_evidence(
     host, missing = leadership.host, []
     for kind, op in lacking.items():
         if _had_no_time(table, leadership, op, kind in shown):
-            leader = f"{host}, established at op {op.index},"
+            leader = f"{host}, elected at op {op.index},"
             subject = f"{leader} was killed before it" if leadership.ended_by else f"the history ends before {leader}"
-            yield Reason("evidence-pending", f"{subject} showed its {LABELS[kind]}", (host,))
+            yield Reason("evidence-pending", f"{subject} reported its {LABELS[kind]}", (host,))
         elif kind in shown:
             _add_too_few(table, findings, leadership, LABELS[kind], shown[kind])
         else:
             missing.append(kind)
     if missing:
         op, labels = lacking[missing[0]], " and ".join(LABELS[kind] for kind in missing)
-        message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {labels}"
+        message = f"{host} became leader of epoch {op.value.epoch} (op {op.index}) but never reported its {labels}"
         findings.add(NO_EVIDENCE, message, [op.index], [host], op.time, rests_on=RESTS_ON, epoch=op.value.epoch)
 
 
@@ -138,8 +138,8 @@ def _add_too_few(table: Table, findings: Findings, leadership: Leadership, label
     voters = set(map(table.run.sid, quorum_at(table, last.time).voters))
     ignored = f" (ignoring {sorted(sids - voters)[:NON_VOTERS_MAX]}, which are not voters)" if sids - voters else ""
     message = (
-        f"{host} leads{'' if epoch is None else f' epoch {epoch}'} with {label} from {sorted(sids & voters)}{ignored}: "
-        f"not a quorum of {sorted(voters)} (op {last.index})"
+        f"{host} leads{'' if epoch is None else f' epoch {epoch}'} with {label} from {sorted(sids & voters)}{ignored}, "
+        f"which is not a quorum of {sorted(voters)} (op {last.index})"
     )
     numbers = {"epoch": epoch, "shown": len(sids & voters), "voters": len(voters)}
     finding = findings.new(NO_QUORUM, message, [first.index, last.index], [host], last.time, **numbers)
@@ -151,7 +151,7 @@ def _add_too_few(table: Table, findings: Findings, leadership: Leadership, label
 NO_QUORUM = ViolationType(
     code="no-quorum",
     severity="high",
-    title="a leader's votes or acknowledgements were no quorum",
+    title="a leader was elected without a quorum",
     impact=lambda of: f"{of.servers} became {of.words.leader} without a quorum",
     rank=70,
 )
@@ -159,8 +159,8 @@ NO_QUORUM = ViolationType(
 NO_EVIDENCE = ViolationType(
     code="no-evidence",
     severity="high",
-    title="a leader never showed its votes or acknowledgements",
-    impact=lambda of: f"{of.servers} became {of.words.leader} without showing a quorum",
+    title="a leader never reported its votes or acknowledgments",
+    impact=lambda of: f"{of.servers} became {of.words.leader} without reporting a quorum",
     rank=130,
 )
 

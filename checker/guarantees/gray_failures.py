@@ -30,19 +30,22 @@ def check(table: Table) -> Result:
     """Judges the times in which something gray was beside a healthy majority."""
     findings = Findings(table, GUARANTEE.name)
     stats, reasons = check_waits(table, findings, GRAY_OUTAGE, is_gray=True)
-    untested = "" if stats["proving"] else "no healthy majority had a gray member or link beside it for long enough"
+    untested = (
+        "" if stats["proving"] else "no server or link stayed degraded for long enough while a majority was healthy"
+    )
     return findings.result(stats, reasons, untested)
 
 
 def _no_leader(of: Phrases) -> str:
-    return f"No {of.words.leader} for {of.duration} beside {describe(of.worst.faults, briefly=True)}"
+    return f"No {of.words.leader} for {of.duration} with {describe(of.worst.faults, briefly=True)}"
 
 
 GRAY_OUTAGE = ViolationType(
     code="gray-outage",
     severity="medium",
-    title="a gray member or link kept a healthy majority from having a leader",
+    title="a degraded server or link left a healthy majority without a leader",
     impact=_no_leader,
+    headline="{cluster} had {impact}",
     rank=15,
     extent=by_number("duration_s"),
     data_fault_rule="outage",
@@ -50,7 +53,10 @@ GRAY_OUTAGE = ViolationType(
 
 GUARANTEE = Guarantee(
     name="gray-failures",
-    statement="Beside a server or link that half works, a healthy majority still has a {leader} within the time bound.",
+    statement=(
+        "A healthy majority has a {leader} within the failover deadline, "
+        "even while another server or a link is degraded."
+    ),
     category="liveness",
     check=check,
     violation_types=(GRAY_OUTAGE,),
@@ -58,11 +64,11 @@ GUARANTEE = Guarantee(
     declared_with="convergence",
     warns_if_unenforced=lambda _: False,
     stat_labels={
-        "deadline_s": "time bound",
-        "windows": "periods beside something gray",
-        "proving": "periods that tested it",
-        "short": "periods too short to tell",
-        "longest_without_leader_s": "longest time to find a leader",
+        "deadline_s": "failover deadline",
+        "windows": "periods with a degraded server or link",
+        "proving": "periods long enough to check",
+        "short": "periods too short to check",
+        "longest_without_leader_s": "longest time counted against the deadline",
     },
     condition="no {leader} with a quorum",
 )

@@ -35,8 +35,8 @@ def check(table: Table) -> Result:
             if op.value.evidence.shows_histories:
                 checked.add((leadership.host, leadership.epoch))
                 _compare(table, findings, leadership, op, established)
-    reasons = [Reason("not-reported", "no leader showed how far its own log goes")] if has_acks and not checked else []
-    untested = "" if has_acks else "no established leader showed the logs of its quorum"
+    reasons = [Reason("not-reported", "no leader reported its own log position")] if has_acks and not checked else []
+    untested = "" if has_acks else "no elected leader reported the log positions of its quorum"
     return findings.result({"leaders_checked": len(checked)}, reasons, untested)
 
 
@@ -49,7 +49,7 @@ def _compare(table: Table, findings: Findings, leadership: Leadership, op: Op, e
     names = ", ".join(f"{name} ({pair[0]}, 0x{pair[1]:x})" for name, pair in ahead.items())
     message = (
         f"{host} leads{'' if epoch is None else f' epoch {epoch}'} "
-        f"from (current epoch {proof.own[0]}, zxid 0x{proof.own[1]:x}), which is behind "
+        f"with the log position (current epoch {proof.own[0]}, zxid 0x{proof.own[1]:x}), which is behind "
         f"its quorum: {names} {'is' if len(ahead) == 1 else 'are'} ahead (op {op.index})"
     )
     if op.value.established:
@@ -75,7 +75,7 @@ def _behind(of: Phrases) -> str:
 LEADER_BEHIND = ViolationType(
     code="leader-behind",
     severity="high",
-    title="a leader's history was behind its quorum's",
+    title="a leader was elected with an outdated log",
     impact=_behind,
     rank=60,
     data_fault_rule="outdated leader",

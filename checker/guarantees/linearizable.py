@@ -38,7 +38,7 @@ from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 TRIES_MIN: Final = 20
 """If no list shows any of this many appends, the client does not work, and the promise is unknown."""
-UNEXPOSED: Final = "no list with a value was returned during a fault, or just after one"
+UNEXPOSED: Final = "no non-empty list was returned during or just after a fault"
 
 
 class Anomaly(NamedTuple):
@@ -66,7 +66,7 @@ def check(table: Table) -> Result:
     reasons = []
     if len(appends) >= TRIES_MIN and not shown:
         error = next((f"; clients got {op.error[:200]!r}" for op in reversed(appends) if op.error), "")
-        reasons.append(Reason("no-writes", f"no list showed any of {len(appends)} appends{error}"))
+        reasons.append(Reason("no-writes", f"none of {len(appends)} appended values appeared in any list{error}"))
     exposed = values.count_exposed(table, shown, after_ns=table.run.detection_ns)
     acknowledged = sum(op.type == "ok" for op in appends)
     stats = {"keys": len(keys), "appends": len(appends), "acknowledged": acknowledged, "checked": len(shown)}
@@ -123,14 +123,14 @@ def _bad_value(call: Call, value: int, appends: dict[int, Call], is_repeated: bo
         text += f", although its append definitely failed (op {append.last.index})"
         return Anomaly(PHANTOM_APPEND, text, [call, append], {"value": value})
     if is_repeated:
-        text += f" twice, although it was sent once (op {append.ops[0].index})"
+        text += f" twice, although it was appended only once (op {append.ops[0].index})"
         return Anomaly(DUPLICATE_APPEND, text, [call, append], {"value": value})
     return None
 
 
 def _fork(call: Call, value: int, earlier: Call, rival: int) -> Anomaly:
     text = (
-        f"{call.server} returned {value} (op {call.last.index}) in the place where "
+        f"{call.server} returned {value} (op {call.last.index}) at the position where "
         f"{earlier.server} had returned {rival} (op {earlier.last.index})"
     )
     return Anomaly(FORKED_LIST, text, [call, earlier], {"value": value, "rival": rival})
@@ -159,7 +159,7 @@ def _too_late(late: Call, done: Call, witnesses: dict[int, Call]) -> Anomaly:
     answered = f"{done.server} had {'acknowledged' if done.value else 'returned'} {missed} (op {done.last.index})"
     when = f"{format_age(age_s)} after {answered}"
     if not late.value:
-        text = f"{late.server} lacked {missed} (op {late.last.index}) in a read that began {when}"
+        text = f"{late.server} did not return {missed} (op {late.last.index}) in a read that began {when}"
         return Anomaly(STALE_LIST, text, [late, done], {"value": missed, "age_s": round(age_s, 6)})
     witness = witnesses[late.value]
     text = (
@@ -180,14 +180,14 @@ def _in_lists(text: str) -> Callable[[Phrases], str]:
 
 
 def _held(summary: GuaranteeSummary) -> str:
-    return f"{plural(summary.result.stats['acknowledged'], 'contended append')} had one order"
+    return f"{plural(summary.result.stats['acknowledged'], 'concurrent append')} took effect in a single order"
 
 
 FORKED_LIST = ViolationType(
     code="forked-list",
     severity="critical",
-    title="clients saw two histories of one list",
-    impact=_in_lists("Clients saw conflicting histories of {lists}"),
+    title="clients saw conflicting versions of a list",
+    impact=_in_lists("Clients saw conflicting versions of {lists}"),
     rank=61,
 )
 
@@ -202,7 +202,7 @@ DUPLICATE_APPEND = ViolationType(
 PHANTOM_APPEND = ViolationType(
     code="phantom-append",
     severity="critical",
-    title="a list had a value whose append had failed, or was never sent",
+    title="a list contained a value whose append had failed or was never sent",
     impact=_in_lists("A failed or unsent append appeared in {lists}"),
     rank=63,
 )
@@ -210,7 +210,7 @@ PHANTOM_APPEND = ViolationType(
 REORDERED_APPEND = ViolationType(
     code="reordered-append",
     severity="critical",
-    title="an append overtook an operation that had already finished",
+    title="an append was ordered before an operation that had already finished",
     impact=_in_lists("Writes were applied out of order in {lists}"),
     rank=64,
 )
@@ -227,7 +227,9 @@ STALE_LIST = ViolationType(
 
 GUARANTEE = Guarantee(
     name="linearizable",
-    statement="Operations on a contended key take effect once each, in one order that agrees with real time.",
+    statement=(
+        "Concurrent operations on a key each take effect once, in a single order that is consistent with real time."
+    ),
     category="safety",
     check=check,
     per_group=False,
@@ -238,7 +240,7 @@ GUARANTEE = Guarantee(
         "appends": "appends sent",
         "acknowledged": "appends acknowledged",
         "checked": "lists checked",
-        "exposed_to_fault": "of these, lists that met a fault",
+        "exposed_to_fault": "lists returned during or just after a fault",
     },
     held=_held,
 )

@@ -29,8 +29,8 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
-UNTESTED = "no read asked for a value that was already acknowledged or read, and got an answer"
-UNEXPOSED = "no read was answered during a fault, or just after one"
+UNTESTED = "no read of an already committed value got a response"
+UNEXPOSED = "no read was answered during or just after a fault"
 
 
 def check(table: Table) -> Result:
@@ -52,7 +52,7 @@ def check(table: Table) -> Result:
         _report_violation(table, findings, reads)
     reasons = []
     if known.stale and not stale:
-        message = f"{plural(len(known.stale), 'read')} missed values that were lost, which durability reports"
+        message = f"{plural(len(known.stale), 'read')} missed values that were lost (see the durability guarantee)"
         reasons.append(Reason("values-lost", message))
     return findings.result(stats, reasons, "" if exposed or reasons else UNEXPOSED if checked else UNTESTED)
 
@@ -72,9 +72,13 @@ def _stats(table: Table, stale: list[StaleRead]) -> dict[str, Any]:
 def _report_violation(table: Table, findings: Findings, reads: list[StaleRead]) -> None:
     worst, run = max(reads, key=lambda read: read.age_ns), table.run
     server, successor = worst.ok.server, _successor(table.written, worst.invoke)
-    deposed = f" while it still acted as {run.words.leader}, although {successor} had taken over" if successor else ""
+    deposed = (
+        f" while it still considered itself {run.words.leader}, although {successor} had taken over"
+        if successor
+        else ""
+    )
     message = (
-        f"{server or 'a server'} answered {plural(len(reads), 'stale read')}{deposed}: "
+        f"{server or 'a server'} served {plural(len(reads), 'stale read')}{deposed}: "
         f"{'the stalest' if len(reads) > 1 else 'it'} (op {worst.ok.index}) missed {worst.value}, which was "
         f"{'acknowledged' if worst.commit.f == 'create' else 'returned to a client'} "
         f"{format_age(worst.age_ns / 1e9)} earlier, in op {worst.commit.index}"
@@ -148,7 +152,7 @@ def _stale_reads(of: Phrases) -> str:
     reads = sum(int(violation.numbers.get("reads", 0)) for violation in of.violations)
     age_s = max(violation.numbers.get("age_s", 0) for violation in of.violations)
     who = f"Deposed {of.words.leader} {of.servers}" if deposed else of.servers
-    return f"{who} answered {plural(reads, 'stale read')}, {_missing_writes(reads, age_s)}"
+    return f"{who} served {plural(reads, 'stale read')}, {_missing_writes(reads, age_s)}"
 
 
 def _staleness(violation: Violation) -> tuple[float, ...]:
@@ -161,14 +165,17 @@ def _remark(summary: GuaranteeSummary) -> str:
     result, stats, words = summary.result, summary.result.stats, summary.words
     if result.status == "passed":
         refused = stats["refused_by_isolated_leaders"]
-        held = f"None of {plural(stats['checked'], 'read')} was stale ({stats['exposed_to_fault']:,} met a fault)"
+        held = (
+            f"None of {plural(stats['checked'], 'read')} was stale ({stats['exposed_to_fault']:,} during or just "
+            "after a fault)"
+        )
         if refused:
-            return f"{held}, and a cut-off {words.leader} rightly refused {refused} more."
-        return f"{held}, but no cut-off {words.leader} had to refuse one."
+            return f"{held}, and an isolated {words.leader} correctly refused {refused} more."
+        return f"{held}, but no isolated {words.leader} had to refuse a read."
     if result.checked or "longest_stale_s" not in stats:
         return ""
     return (
-        f"Stale reads, which the system does not claim to prevent: {stats['stale']} of {stats['checked']}, "
+        f"Stale reads (allowed, since linearizable-reads is not enforced): {stats['stale']} of {stats['checked']}, "
         f"{_missing_writes(stats['stale'], stats['longest_stale_s'])}."
     )
 
@@ -194,13 +201,13 @@ GUARANTEE = Guarantee(
     opt_in=True,
     stat_labels={
         "checked": "reads checked",
-        "exposed_to_fault": "of these, reads that met a fault",
+        "exposed_to_fault": "reads during or just after a fault",
         "stale": "stale reads",
-        "longest_stale_s": "age of the stalest",
+        "longest_stale_s": "worst staleness",
         "from_deposed_leaders": "stale reads from a deposed leader",
         "stale_by_server": "stale reads by server",
         "of_lost_values": "reads of values that were lost",
-        "refused_by_isolated_leaders": "reads that a cut-off leader did not answer",
+        "refused_by_isolated_leaders": "reads refused by an isolated leader",
     },
     unharmed=lambda summary: "" if summary.is_violated("linearizable") else "No read was stale.",
     remark=_remark,

@@ -57,9 +57,9 @@ POWER_CUT: Final = "power-cut"
 
 Cause = Literal["ours", "explained", "by_design", "non_members", "rejoining", "children", "killed", "crash"]
 COUNTED: Final = {
-    "explained": "exits that a fault explains",
+    "explained": "exits caused by a fault",
     "by_design": "exits by design",
-    "non_members": "exits of servers that were no members",
+    "non_members": "exits of non-members",
     "rejoining": "exits while rejoining",
 }
 
@@ -81,7 +81,7 @@ def check(table: Table) -> Result:
         if cause == "killed":
             reasons.append(_reason("killed", op, "and no fault sent that signal"))
         elif cause == "crash":
-            reasons += _report_violation(table, findings, CRASH, op, "and no fault explains that")
+            reasons += _report_violation(table, findings, CRASH, op, "and no fault explains it")
     for own in by_host:
         reasons += _check_last_starts(table, findings, [one for one in own if one.op.f == "stopped"])
     for host in table.run.voters if table.run.replication and table.run.replication.agent else ():
@@ -315,8 +315,8 @@ def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
         if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
             deadline_s = seconds(table.run.boot_deadline_ns)
             message = (
-                f"{host} had not started after {seconds(boot.length_ns)} s (bound {deadline_s} s), "
-                f"even with all faults healed, and kept reporting {reported_errors.quote(errors)}"
+                f"{host} had not started after {seconds(boot.length_ns)} s (boot deadline {deadline_s} s), "
+                f"even with all faults healed, and kept logging {reported_errors.quote(errors)}"
             )
             ops = [own[-1].index for own in errors.values()]
             findings.add(CANNOT_START, message, ops, [host], wait.until, rests_on=("exit", "absence"))
@@ -329,9 +329,9 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, op:
     """Adds a finding, or returns why there is none."""
     stopped: Stopped = op.value
     if not (stopped.is_failure or stopped.is_graceful):
-        return [_reason("crashed", op, f"{conclusion}, but how it ended is not known")]
+        return [_reason("crashed", op, f"{conclusion}, but its exit status is unknown")]
     if _attempted(table, str(op.process), "unknown").touches(op.earliest, op.latest):
-        return [_reason("uncertain", op, "perhaps because of a fault whose effects are not known")]
+        return [_reason("uncertain", op, "perhaps because of a fault with unknown effects")]
     numbers = {"signal" if stopped.how == "signal" else "status": stopped.code}
     finding = findings.new(kind, _describe(op, conclusion), [op.index], [str(op.process)], op.time, **numbers)
     findings.append(finding, ("presence", "exit") if kind is CRASH else ("presence", "exit", "absence"))
@@ -340,7 +340,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, op:
 
 def _describe(op: Op, conclusion: str) -> str:
     stopped: Stopped = op.value
-    who = op.process if op.f == "stopped" else f"a child of {op.process}'s server ({stopped.program[:50]})"
+    who = op.process if op.f == "stopped" else f"a child process of {op.process}'s server ({stopped.program[:50]})"
     words = "" if stopped.is_sigkill else stopped.last_words[:200]
     return f"{who} {stopped.describe()} (op {op.index}), {conclusion}" + (f": {words!r}" if words else "")
 
@@ -352,7 +352,7 @@ def _reason(code: str, op: Op, conclusion: str) -> Reason:
 def _stats(exits: list[Exit]) -> dict[str, Any]:
     stats: dict[str, Any] = dict(Counter(cause for op, cause in exits if op.f == "stopped" and cause in COUNTED))
     if children := [op for op, cause in exits if op.f == "child-exited" and cause != "crash"]:
-        stats |= {"children": len(children), "first_child": _describe(children[0], "which counts as no crash")}
+        stats |= {"children": len(children), "first_child": _describe(children[0], "which does not count as a crash")}
     return stats
 
 
@@ -392,18 +392,20 @@ CRASH = ViolationType(code="crash", severity="high", title="a server crashed", i
 CANNOT_START = ViolationType(
     code="cannot-start",
     severity="high",
-    title="a server could not start again",
-    impact=lambda of: f"{of.servers} could not start again",
+    title="a server could not restart",
+    impact=lambda of: f"{of.servers} could not restart",
 )
 
 GUARANTEE = Guarantee(
     name="no-crash",
-    statement="No server exits unless it was killed or stopped, or a fault hit its own disk, data or name.",
+    statement=(
+        "No server exits unless it was killed or stopped, or a fault affected its disk, its data or its own DNS name."
+    ),
     category="safety",
     check=check,
     violation_types=(CRASH, CANNOT_START),
     presumed=True,
     per_group=False,
-    stat_labels={**COUNTED, "children": "other deaths of children", "first_child": "the first of those"},
+    stat_labels={**COUNTED, "children": "other child process exits", "first_child": "first child process exit"},
     remark=_remark,
 )

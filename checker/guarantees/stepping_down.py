@@ -41,7 +41,7 @@ def check(table: Table) -> Result:
     }
     is_tested = waits.unclear or any(_stepped_down(table, host) for host in table.hosts("established"))
     untested = "" if is_tested else "no leader lost its quorum for long enough to have to step down"
-    return findings.result(stats, waits.reasons("led without a quorum"), untested)
+    return findings.result(stats, waits.reasons("stayed leader without a quorum"), untested)
 
 
 def mild_duties(table: Table) -> Iterator[Duty]:
@@ -54,7 +54,7 @@ def mild_duties(table: Table) -> Iterator[Duty]:
 
 def _harsh_duties(table: Table) -> Iterator[Duty]:
     unshown = Reason(
-        "not-reported", f"its state was not shown; check {table.run.reports_from or 'how its log is parsed'}"
+        "not-reported", f"it did not report its state; check {table.run.reports_from or 'how its log is parsed'}"
     )
     for host in table.run.ensemble:
         assumed = table.when("assumed", of=host).may if table.run.complete_reports is False else Intervals()
@@ -92,7 +92,7 @@ def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
     report, edges = table.report_at(host, wait.since), table.ops_around(wait.since, wait.until)
     epoch = report.value.epoch if report and report.f == "state" else None
     message = (
-        f"{host} led{'' if epoch is None else f' {table.run.words.epoch} {epoch}'} without a quorum "
+        f"{host} stayed leader{'' if epoch is None else f' of {table.run.words.epoch} {epoch}'} without a quorum "
         f"for {seconds(wait.until - wait.since)} s ({wait.describe_deadline()}; from op {edges[0]})"
     )
     findings.add_wait(STALE_LEADER, message, [*edges, report.index] if report else edges, wait, epoch=epoch)
@@ -112,16 +112,16 @@ STALE_LEADER = ViolationType(
 
 GUARANTEE = Guarantee(
     name="stepping-down",
-    statement="A {leader} that loses its quorum steps down within the time bound.",
+    statement="A {leader} that loses its quorum steps down within the step-down deadline.",
     category="liveness",
     check=check,
     violation_types=(STALE_LEADER,),
     needs=("deadlines", "step-downs"),
     deadline=DeadlineSpec("stepping_down_s", longest_stat="longest_s"),
     stat_labels={
-        "deadline_s": "time bound",
+        "deadline_s": "step-down deadline",
         "leaders_without_quorum": "leaders that lost their quorum",
-        "longest_s": "longest time leading without a quorum",
+        "longest_s": "longest time as leader without a quorum",
     },
     condition="a {leader} without a quorum",
 )

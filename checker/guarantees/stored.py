@@ -57,7 +57,7 @@ def _add(run: RunOp, findings: Findings, field: str, loss: Loss) -> None:
         kind, reported, on_disk = EPOCH_NOT_STORED, f"{noun} {lost.epoch}", str(disk.epoch)
     message = (
         f"{disk.op.process} reported {reported} (op {lost.op.index}), "
-        f"and died with {on_disk} on its disk (op {disk.op.index})"
+        f"but its disk had {on_disk} after it died (op {disk.op.index})"
     )
     loss.report(findings, kind, message, epoch=lost.epoch)
 
@@ -68,7 +68,7 @@ EPOCH_NOT_STORED = ViolationType(
     code="epoch-not-stored",
     severity="high",
     title="a server reported an epoch that was not on its disk",
-    impact=lambda of: f"{of.servers} went down without the latest {of.words.epoch} on disk",
+    impact=lambda of: f"{of.servers} went down without having persisted the latest {of.words.epoch}",
     rank=100,
     data_fault_rule="forgotten state",
 )
@@ -77,7 +77,7 @@ VOTE_NOT_STORED = ViolationType(
     code="vote-not-stored",
     severity="high",
     title="a server reported a vote that was not on its disk",
-    impact=lambda of: f"{of.servers} went down without the latest vote on disk",
+    impact=lambda of: f"{of.servers} went down without having persisted the latest vote",
     rank=110,
     data_fault_rule="forgotten state",
 )
@@ -85,7 +85,7 @@ VOTE_NOT_STORED = ViolationType(
 
 GUARANTEE = Guarantee(
     name="stored",
-    statement="When a server dies, its disk holds every {epoch} and the last vote that it reported.",
+    statement="When a server dies, the latest {epoch} and vote that it reported are on its disk.",
     category="safety",
     check=check,
     violation_types=(EPOCH_NOT_STORED, VOTE_NOT_STORED),

@@ -60,12 +60,15 @@ def check(table: Table) -> Result:
         earlier.append(op)
     for epoch, op in _inferences(table):
         if epoch is None:
-            reasons.append(_inferred(table, [op], f"led without naming its {table.run.words.epoch}"))
+            reasons.append(_inferred(table, [op], f"was leader without reporting its {table.run.words.epoch}"))
         else:
             leaders_of(epoch, op).append(op)
     for (_, epoch), ops in by_epoch.items():
         if len({op.process for op in ops}) > 1 and not all(map(_names_epoch, ops)):
-            what = f"may have led {table.run.words.epoch} {epoch}, but not each named it as it led"
+            what = (
+                f"may have led {table.run.words.epoch} {epoch}, "
+                f"but not all of them reported their {table.run.words.epoch} while leading"
+            )
             reasons.append(_inferred(table, ops, what))
     return findings.result({"epochs": len(by_epoch), "established": len(claims)}, reasons)
 
@@ -77,7 +80,7 @@ def _check_primaries(table: Table, setting: str) -> Result:
         new, old, last = split.new, split.old[0], split.old[-1]
         message = (
             f"{old.server} acknowledged {plural(len(split.old), 'write')} after {new.server} had taken over and "
-            f"acknowledged one (op {new.index}), for {format_duration(split.length_s)}"
+            f"acknowledged a write (op {new.index}); the split brain lasted {format_duration(split.length_s)}"
             f"{f' (limit {limit_s:g} s)' if limit_s else ''}{failover_cost.advice(setting)}"
         )
         ops, servers = [new.index, old.index, last.index], [str(new.server), str(old.server)]
@@ -91,7 +94,7 @@ def _check_primaries(table: Table, setting: str) -> Result:
         "two_primaries_s": max((split.length_s for split in splits), default=0.0),
         "splits": len(splits),
     }
-    return findings.result(stats, untested="" if len(writers) > 1 else "no second server acknowledged a write")
+    return findings.result(stats, untested="" if len(writers) > 1 else "at most one server acknowledged writes")
 
 
 def _names_epoch(op: Op) -> bool:
@@ -118,18 +121,18 @@ def _compare(table: Table, findings: Findings, earlier: list[Op], op: Op) -> Non
     ops = [first.index, op.index]
     if own is None:
         leaders = f"{first.process} (op {first.index}) and {host} (op {op.index})"
-        message = f"{words.epoch} {epoch} has two established {words.leaders}: {leaders}"
+        message = f"{words.epoch} {epoch} had two {words.leaders}: {leaders}"
         findings.add(TWO_LEADERS, message, ops, [str(first.process), host], op.time, epoch=epoch)
     elif table.run.faults_known and (why := _why_not_again(table, own, op)):
-        when = f"at op {own.index}, and again at op {op.index}"
-        message = f"{host} was established in {words.epoch} {epoch} twice: {when}, {why}"
+        when = f"at op {own.index} and again at op {op.index}"
+        message = f"{host} became {words.leader} of {words.epoch} {epoch} twice: {when}, {why}"
         findings.add(EPOCH_REUSED, message, [own.index, op.index], [host], op.time, rests_on=["order"], epoch=epoch)
 
 
 def _why_not_again(table: Table, before: Op, again: Op) -> str:
     words, host = table.run.words, str(again.process)
     if table.run.strict_epochs:
-        return f'although the system claims that no {words.leader} resumes one (unique-leader = "strict")'
+        return f'although unique-leader = "strict" forbids a {words.leader} from resuming its {words.epoch}'
     first, last = sorted(_positions(table, host)[op.index] for op in (before, again))
     for op in table.by_host("state", "started", "stopped")[host][first + 1 : last + 1]:
         if op.f != "state" and not table.run.durable_epochs:
@@ -182,8 +185,8 @@ def _inferred(table: Table, ops: list[Op], what: str) -> Reason:
 
 def _recounted(table: Table, op: Op) -> Reason:
     message = (
-        f"{op.process} led {table.run.words.epoch} {op.value.epoch} (op {op.index}), which had had a leader before, "
-        "but the logs do not prove that these were two servers of one cluster"
+        f"{op.process} led {table.run.words.epoch} {op.value.epoch} (op {op.index}), which already had a leader, "
+        "but the logs do not prove that these were two servers in the same cluster"
     )
     return Reason("epochs-recounted", message, (str(op.process),))
 
@@ -193,13 +196,13 @@ def _recounted(table: Table, op: Op) -> Reason:
 
 def _unharmed(summary: GuaranteeSummary) -> str:
     if "splits" in summary.result.stats:
-        return "" if summary.result.stats["splits"] else "No two primaries took writes at once."
+        return "" if summary.result.stats["splits"] else "No two primaries accepted writes at the same time."
     return f"No {summary.words.epoch} had two {summary.words.leaders}."
 
 
 def _held(summary: GuaranteeSummary) -> str:
     if "splits" in summary.result.stats:
-        return "" if summary.result.stats["splits"] else "no two primaries took writes at once"
+        return "" if summary.result.stats["splits"] else "no two primaries accepted writes at the same time"
     epochs, words = summary.result.stats["epochs"], summary.words
     if not epochs:  # only an appointed leader led
         return f"no {words.epoch} had two {words.leaders}"
@@ -209,8 +212,9 @@ def _held(summary: GuaranteeSummary) -> str:
 TWO_LEADERS = ViolationType(
     code="two-leaders",
     severity="critical",
-    title="two leaders shared an epoch",
+    title="two leaders were elected in the same epoch",
     impact=lambda of: f"Two {of.words.leaders}{of.in_epochs}",
+    headline="{cluster} had {impact}",
     rank=50,
     data_fault_rule="second leader",
 )
@@ -218,8 +222,8 @@ TWO_LEADERS = ViolationType(
 TWO_PRIMARIES = ViolationType(
     code="two-primaries",
     severity="critical",
-    title="two primaries took writes at once",
-    impact=lambda of: f"Two primaries took writes for {of.duration}",
+    title="two primaries accepted writes at the same time",
+    impact=lambda of: f"Two primaries accepted writes for {of.duration}",
     rank=51,
     extent=by_number("duration_s"),
 )
@@ -227,7 +231,7 @@ TWO_PRIMARIES = ViolationType(
 EPOCH_REUSED = ViolationType(
     code="epoch-reused",
     severity="high",
-    title="a leader was established twice in one epoch",
+    title="a leader was elected twice in the same epoch",
     impact=lambda of: f"{of.servers}{of.each} became {of.words.leader} twice{of.in_one_epoch}",
     rank=40,
     data_fault_rule="second leader",
@@ -244,8 +248,8 @@ GUARANTEE = Guarantee(
     needs_faults=False,
     warns_if_unenforced=lambda result: "splits" not in result.stats,  # the headline has those anyway
     stat_labels={
-        "established": "leaderships",
-        "splits": "times with two primaries",
+        "established": "leaders elected",
+        "splits": "periods with two primaries",
         "two_primaries_s": "longest time with two primaries",
     },
     held=_held,

@@ -72,7 +72,7 @@ def _describe(table: Table, vote: Commitment) -> str:
 DOUBLE_VOTE = ViolationType(
     code="double-vote",
     severity="high",
-    title="a server voted for two leaders in one epoch",
+    title="a server voted twice in the same epoch",
     impact=lambda of: f"{of.servers}{of.each} voted twice{of.in_one_epoch}",
     rank=50,
     data_fault_rule="forgotten state",
@@ -90,7 +90,7 @@ VOTE_FORGOTTEN = ViolationType(
 
 GUARANTEE = Guarantee(
     name="votes",
-    statement="A server votes for one {leader} in each {epoch}, and never forgets that vote.",
+    statement="A server votes for at most one {leader} in each {epoch}, and never forgets that vote.",
     category="safety",
     check=check,
     violation_types=(DOUBLE_VOTE, VOTE_FORGOTTEN),

@@ -45,16 +45,16 @@ that is not UTF-8.
 def describe_json_error(error: BaseException) -> str:
     """Explains one of `JSON_ERRORS` in a phrase for an error message."""
     if isinstance(error, UnicodeDecodeError):
-        return f"it is not text in UTF-8 (byte {error.start + 1})"
+        return f"it is not valid UTF-8 (byte {error.start + 1})"
     if isinstance(error, UnicodeEncodeError):
-        return "a string in it has a lone surrogate, such as \\ud800 alone"
+        return "it contains a string with an unpaired surrogate, such as \\ud800"
     if isinstance(error, RecursionError):
-        return "its brackets are nested too deep"
+        return "its brackets are nested too deeply"
     if isinstance(error, json.JSONDecodeError):
-        return f"it is not JSON, from line {error.lineno}, column {error.colno}"
+        return f"it is not valid JSON (line {error.lineno}, column {error.colno})"
     if isinstance(error, msgspec.DecodeError):
         return str(error)
-    return "a number in it has too many digits"
+    return "it contains a number with too many digits"
 
 
 TIME_MAX = 1 << 60
@@ -66,7 +66,7 @@ OpType = Literal["invoke", "ok", "fail", "info"]
 
 
 class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=True):
-    """One line of the history.  The module's docstring describes the fields."""
+    """One event in a run's history, stored as one line of `history.jsonl`. docs/history.md describes the fields."""
 
     index: int
     time: Time
@@ -81,16 +81,16 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=Tru
     more: dict[str, Any] | None = msgspec.field(default=None, name="*")
     via: str | None = None
     custom: ClassVar[bool] = False
-    """Whether it belongs to one of your operations.  Only the ops that your code gets have this set."""
+    """Whether the op comes from your own test or workload. Only set on the ops that are passed to your code."""
 
     @property
     def earliest(self) -> int:
-        """The earliest run time, in nanoseconds, at which this can have happened."""
+        """The earliest time at which the op can have happened, in nanoseconds since the start of the run."""
         return self.time - (self.time_error or 0)
 
     @property
     def latest(self) -> int:
-        """The latest run time, in nanoseconds, at which this can have happened."""
+        """The latest time at which the op can have happened, in nanoseconds since the start of the run."""
         return self.time + (self.time_error or 0)
 
 

@@ -90,7 +90,7 @@ def open_file(path: str | Path, buffering: int = 0) -> IO[bytes]:
     kind = stat.S_IFMT(os.fstat(file.fileno()).st_mode)
     if kind != stat.S_IFREG:
         file.close()
-        raise OSError(errno.EINVAL, f"it is {_KINDS.get(kind, 'something else')}, not a file", str(path))
+        raise OSError(errno.EINVAL, f"it is {_KINDS.get(kind, 'a special file')}, not a regular file", str(path))
     return file
 
 
@@ -105,7 +105,10 @@ class _GzipFile(gzip.GzipFile):
         """Reads decompressed bytes.  Raises OSError once they exceed `RATIO_MAX` times the bytes consumed."""
         data = super().read(size)
         if self.tell() > _RATIO_AFTER_BYTES and self.tell() > RATIO_MAX * self._compressed.tell():
-            raise OSError(errno.EFBIG, f"it expands to more than {RATIO_MAX} times its size, which no history does")
+            raise OSError(
+                errno.EFBIG,
+                f"it expands to more than {RATIO_MAX} times its compressed size, far more than any real history",
+            )
         return data
 
     def close(self) -> None:
@@ -173,7 +176,9 @@ class History(Iterable[Op]):
                     tail += chunk
                     if len(tail) > LINE_BYTES_MAX:
                         raise HistoryError(
-                            self.path, line, f"the line is longer than {LINE_BYTES_MAX} bytes: not a history"
+                            self.path,
+                            line,
+                            f"the line is longer than {LINE_BYTES_MAX} bytes, so this is not a history file",
                         )
                     continue
                 whole, tail = b"".join((tail, memoryview(chunk)[:end])), bytearray(chunk[end:])
@@ -202,7 +207,7 @@ class History(Iterable[Op]):
         try:
             return file.read(size)
         except (gzip.BadGzipFile, EOFError, zlib.error):
-            why = "cannot be decompressed: the file is damaged or truncated"
+            why = "cannot be decompressed: the file is corrupted or truncated"
             raise HistoryError(self.path, None, why) from None
         except OSError as error:  # a failing disk, a lost network file system, a decompression bomb
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
@@ -216,18 +221,18 @@ class History(Iterable[Op]):
 
     def _decode_line(self, text: bytes, line: int) -> Op:
         if not text.strip():
-            raise HistoryError(self.path, line, "the line is empty; every line is one op")
+            raise HistoryError(self.path, line, "the line is empty; each line must contain one op")
         try:
             return decode(text)
         except JSON_ERRORS as error:
-            raise HistoryError(self.path, line, f"not an op: {describe_json_error(error)}") from None
+            raise HistoryError(self.path, line, f"not a valid op: {describe_json_error(error)}") from None
 
     def _decode_last(self, tail: bytes, line: int) -> list[Op]:
         try:
             return [decode(tail)]
         except JSON_ERRORS as error:
             if line == 1:
-                raise HistoryError(self.path, line, f"not an op: {describe_json_error(error)}") from None
+                raise HistoryError(self.path, line, f"not a valid op: {describe_json_error(error)}") from None
             self.cut = True
             self.notes.append(f"line {line} is truncated ({len(tail)} bytes) and was skipped")
             return []
@@ -248,7 +253,7 @@ class History(Iterable[Op]):
                     f"index {op.index} comes after index {last_index}; indexes must increase by one per line",
                 )
             if op.index > TIME_MAX:
-                raise HistoryError(self.path, first_line + n, f"index {op.index} is above 2^60; no history is so long")
+                raise HistoryError(self.path, first_line + n, f"index {op.index} is too large; the maximum is 2^60")
             if op.index > last_index + 1:
                 self.missing += op.index - last_index - 1
                 if len(self.notes) < 100:
@@ -298,9 +303,9 @@ def locate(path: str | Path) -> Path:
             if (folder / name).exists():
                 return folder / name
         if (folder / "campaign.jsonl").exists():
-            raise HistoryError(folder, None, "this is the folder of a campaign; give one of its runs, below `runs`")
+            raise HistoryError(folder, None, "this is a campaign folder; specify one of the run folders under runs/")
         path = folder / FILE_NAMES[0]
-        raise HistoryError(path, None, "there is no history in this folder; give a run's folder or a history file")
+        raise HistoryError(path, None, "there is no history in this folder; specify a run folder or a history file")
     if not path.exists():
-        raise HistoryError(path, None, "no such file; give a run's folder or a history file")
+        raise HistoryError(path, None, "no such file; specify a run folder or a history file")
     return path

@@ -41,10 +41,10 @@ from onethrone.checker.schema import LeaseTerms, Size
 
 ALLOWANCES = {
     "paused": "a candidate was paused",
-    "outlived": "a service outlived the candidate that manages it",
-    "store-lost-data": "the store lost data",
+    "outlived": "a service outlived the candidate that managed it",
+    "store-lost-data": "the lock service lost data",
     "no-store": "the candidates could not reach each other",
-    "clock": "a clock was wrong",
+    "clock": "a clock was skewed",
     "stalled": "a candidate stalled briefly",
 }
 """Each value of `Violation.explained_by`, and a clause for it that follows "after"."""
@@ -95,7 +95,7 @@ class ClockFault(NamedTuple):
 
 def assumed_lease(lease: LeaseTerms) -> Reason:
     """Returns the doubt about an accusation that depends on a length of the lease which nobody stated."""
-    message = f"it depends on the lease time, and {lease.duration_s:g} s is only a guess (state --lease-time)"
+    message = f"the result depends on the lease duration, and {lease.duration_s:g} s is only a guess (set --lease-time)"
     return Reason("lease-assumed", message)
 
 
@@ -132,12 +132,14 @@ def allowance_for(table: Table, hosts: tuple[str, ...], since: int, until: int) 
 
 def _uncertainty_reason(stalls: Iterable[Stall]) -> Reason:
     for stall in sorted(stalls):
-        late = f"{stall.host} ran up to {seconds(stall.length_ns)} s late"
+        late = f"{stall.host} was delayed by up to {seconds(stall.length_ns)} s"
         if stall.is_starved:
-            return Reason("starved", f"{late} for lack of CPU time")
+            return Reason("starved", f"{late} while short of CPU time")
         if stall.is_verified:
-            return Reason("uncertain", f"{late} at a time, because of a slow disk or a throttled CPU")
-    return Reason("uncertain", "the fault that would excuse it was never verified, or does not state its size")
+            return Reason("uncertain", f"{late} at a time by a slow disk or a throttled CPU")
+    return Reason(
+        "uncertain", "a fault could explain it, but that fault was never verified or its severity was not recorded"
+    )
 
 
 def _covers(

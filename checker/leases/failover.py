@@ -48,9 +48,11 @@ from onethrone.checker.wording import Phrases
 
 GRAY_RIVAL_LEASES = 2
 
-GRAY_RIVAL = Reason("uncertain", "a candidate may have won the lease, and been kept from acting by a fault")
-INTERRUPTED = Reason("uncertain", "faults came so often that no single wait exceeded the bound of a takeover")
-NO_STORE = Reason("store-unavailable", "the store did not serve or was gray, and no fault explains so long a wait")
+GRAY_RIVAL = Reason("uncertain", "a candidate may have acquired the lease while a fault kept it from working")
+INTERRUPTED = Reason("uncertain", "faults came so often that no uninterrupted wait exceeded the failover deadline")
+NO_STORE = Reason(
+    "store-unavailable", "the lock service was unavailable or degraded for longer than any fault explains"
+)
 
 
 def check(table: Table) -> Result:
@@ -75,11 +77,13 @@ def check(table: Table) -> Result:
         "longest_wait_s": measured.longest_s,
         **figures.stats(table),
     }
-    reasons = [*measured.reasons("had no candidate that acted"), *_missing_recovery(table)]
+    reasons = [*measured.reasons("had no working leader"), *_missing_recovery(table)]
     result = findings.result(stats, reasons, "" if has_moved(table) else NEVER_MOVED)
     for span in (span for span in figures.outages(table) if span[1] - span[0] > lease.failover_deadline_ns):
         faults = dns.causes(table, table.run.ensemble, *span)
-        result.dns_outages += dns_outage(GUARANTEE.name, FAILOVER_TIMEOUT.code, "nobody acted", [], faults, span)
+        result.dns_outages += dns_outage(
+            GUARANTEE.name, FAILOVER_TIMEOUT.code, "no candidate worked as leader", [], faults, span
+        )
     return result
 
 
@@ -191,16 +195,18 @@ def _missing_recovery(table: Table) -> Iterator[Reason]:
         worked_at = max(report.time for report in table.ops("act"))
         steps = (op.time for fault in table.faults for op in fault.ops if op.time <= ended_at)
         if worked_at < max([ended_at - lease_of(table).duration_ns, *steps]):
-            message = f"nobody acted after {seconds(worked_at)} s, and the run ended before a candidate had taken over"
+            message = (
+                f"no candidate worked as leader after {seconds(worked_at)} s, and the run ended before one took over"
+            )
             yield Reason("no-recovery", message)
 
 
 def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
     able, last = access(table, "may").at(wait.since).able, last_until(table.ops("act"), wait.since)
     message = (
-        f"nobody acted for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
+        f"no candidate worked as leader for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
         f"({wait.describe_deadline()}), although {join_with_and(sorted(able, key=table.run.sid))} "
-        f"{'could reach the store' if table.run.voters else 'could have taken over'}"
+        f"{'could reach the lock service' if table.run.voters else 'could have taken over'}"
     )
     ops = [table.ops_around(wait.since, wait.until)[0], *([last.index] if last else [])]
     outage_s = seconds(
@@ -232,22 +238,25 @@ FAILOVER_TIMEOUT = ViolationType(
 
 GUARANTEE = Guarantee(
     name="failover",
-    statement="While a candidate can reach the store, somebody acts within the time bound.",
+    statement="If any candidate can reach the lock service, one of them works as leader within the failover deadline.",
     category="liveness",
     check=check,
     election=THROUGH_LEASE,
     violation_types=(FAILOVER_TIMEOUT,),
     stat_labels={
-        "deadline_s": "time bound",
-        "holder_change_times_s": "time without a leader before each",
-        "longest_wait_s": "longest wait that counted against the bound",
+        "deadline_s": "failover deadline",
+        "holder_changes": "leader changes",
+        "holder_change_times_s": "time without a leader before each leader change",
+        "longest_wait_s": "longest time counted against the deadline",
         **account.LABELS,
         "led_s": "time with a leader",
-        "waiting_s": "time waiting for a takeover",
-        "faulted_s": "time in which faults allowed none",
-        "explained_s": "time in which faults were changing",
-        "unobserved_s": "time waiting for the store",
+        "waiting_s": "time waiting for a failover",
+        "faulted_s": "time when faults made a failover impossible",
+        "explained_s": "time when faults were starting or stopping",
+        "unobserved_s": "time waiting for the lock service",
     },
-    condition="nobody takes over",
-    held=lambda summary: f"every possible takeover came within the bound of {summary.result.stats['deadline_s']} s",
+    condition="no candidate takes over",
+    held=lambda summary: (
+        f"every possible failover finished within the deadline of {summary.result.stats['deadline_s']} s"
+    ),
 )

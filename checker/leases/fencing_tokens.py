@@ -26,11 +26,10 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.leases.leaderships import Leadership, leaderships
-from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, not_reported, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases, name_servers
 
-DATA_LOST = Reason("store-lost-data", "the store had lost data, and with it perhaps its last token")
+DATA_LOST = Reason("store-lost-data", "the lock service had lost data, possibly including its latest token")
 
 
 def _token(leadership: Leadership) -> int:
@@ -75,17 +74,17 @@ def check(table: Table) -> Result:
         if earlier := next((other for other in holders[token].values() if other.host != host), None):
             _report_violation(table, findings, TOKEN_REUSED, f"which {earlier.host} had used", earlier, one)
         elif one.asked and (earlier := fence.refuses(one, earliest(one.asked))):
-            clause = f"although {earlier.host} had used {earlier.token} before {host} began to compete"
+            clause = f"although {earlier.host} had used {earlier.token} before {host} started competing for the lease"
             _report_violation(table, findings, TOKEN_DECREASED, clause, earlier, one)
         elif length_ns > lease_of(table).tail_ns and (earlier := fence.refuses(one, one.begun)):
             message = (
-                f"{host} acted with the fencing token {token} for {seconds(length_ns)} s "
-                f"after {earlier.host} had used {earlier.token}, but may have won it earlier"
+                f"{host} used fencing token {token} for {seconds(length_ns)} s "
+                f"after {earlier.host} had used {earlier.token}, but may have acquired its token earlier"
             )
             reasons.append(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
     stats = {"tokens": len(holders), "fenced_work_reports": sum(map(fence.refused_work_reports, with_tokens))}
     is_tested = len({leadership.host for leadership in with_tokens}) > 1
-    return findings.result(stats, reasons, "" if is_tested else "only one candidate acted with a token")
+    return findings.result(stats, reasons, "" if is_tested else "only one candidate used a fencing token")
 
 
 def _first_claims(with_tokens: Sequence[Leadership]) -> list[Leadership]:
@@ -99,7 +98,7 @@ def _first_claims(with_tokens: Sequence[Leadership]) -> list[Leadership]:
 def _report_violation(
     table: Table, findings: Findings, kind: ViolationType, clause: str, earlier: Leadership, later: Leadership
 ) -> None:
-    message = f"{later.host} acted with the fencing token {later.token}, {clause}"
+    message = f"{later.host} used fencing token {later.token}, {clause}"
     asked = later.asked if kind is TOKEN_DECREASED else None
     ops = [op.index for op in (earlier.work_reports[0], later.work_reports[0], asked) if op]
     numbers = {"token": later.token, "previous_token": earlier.token if asked else None}
@@ -118,19 +117,23 @@ def _worst_token(of: Phrases) -> str:
 
 
 def _lower_token(of: Phrases) -> str:
-    return f"{name_servers([of.worst.leader or ''])} took over with a lower fencing token, {_worst_token(of)}"
+    return f"{name_servers([of.worst.leader or ''])} took over with a lower fencing token ({_worst_token(of)})"
 
 
 def _unharmed(summary: GuaranteeSummary) -> str:
     overlapped = summary.results["mutual-exclusion"].status == "failed"
-    return "The tokens were in order, so a fence would have refused the old holder." if overlapped else ""
+    return (
+        "The fencing tokens were in order, so a resource that checks them would have rejected the old leader."
+        if overlapped
+        else ""
+    )
 
 
 TOKEN_REUSED = ViolationType(
     code="token-reused",
     severity="high",
     title="two candidates had the same fencing token",
-    impact=lambda of: f"{of.worst_servers} acted with the same fencing token, {_worst_token(of)}",
+    impact=lambda of: f"{of.worst_servers} used the same fencing token ({_worst_token(of)})",
     rank=10,
 )
 
@@ -145,12 +148,12 @@ TOKEN_DECREASED = ViolationType(
 
 GUARANTEE = Guarantee(
     name="fencing-tokens",
-    statement="Each leadership has a token of its own, higher than those before it.",
+    statement="Each new leader gets a unique fencing token that is higher than all earlier tokens.",
     category="safety",
     check=check,
     election=THROUGH_LEASE,
     violation_types=(TOKEN_REUSED, TOKEN_DECREASED),
-    stat_labels={"fenced_work_reports": "late acts that a fence would refuse"},
-    held=lambda summary: f"each of {plural(summary.result.stats['tokens'], 'fencing token')} had one holder",
+    stat_labels={"tokens": "fencing tokens", "fenced_work_reports": "late ACT lines that fencing would reject"},
+    held=lambda summary: f"no fencing token was shared ({summary.result.stats['tokens']} checked)",
     unharmed=_unharmed,
 )

@@ -16,9 +16,9 @@ An act is dated by a window, so a leadership has a part that is sure:
 
 Example: A acts, falls silent for longer than its lease of 4 s, and acts again.
 
-    >>> from onethrone.checker.schema import Act
-    >>> acts = [Op(i, s * 10**9, "A", "info", "act", Act(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
-    >>> [len(leadership.acts) for leadership in leaderships_of(LeaseTerms("etcd", 4, 6, 4), acts)]
+    >>> from onethrone.checker.schema import WorkReport
+    >>> acts = [Op(i, s * 10**9, "A", "info", "act", WorkReport(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
+    >>> [len(leadership.work_reports) for leadership in leaderships_of(LeaseTerms("etcd", 4, 6, 4), acts)]
     [3, 2]
 """
 
@@ -36,7 +36,7 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.schema import LeaseTerms
 
-NEVER_MOVED = "the lead never moved from one candidate to another"
+NEVER_MOVED = "leadership never moved from one candidate to another"
 SILENCE_NS = 1_000_000_000
 """The longest time between two acts that is always shown as acting.  A slow candidate gets twice its usual pace."""
 

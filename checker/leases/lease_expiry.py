@@ -38,7 +38,7 @@ def check(table: Table) -> Result:
             longest_ns = max(longest_ns, _check_isolation(table, findings, fact.host, isolated_at, healed))
     stats = {"isolated_leaders": isolated_leaders, "longest_late_s": seconds(longest_ns)}
     return findings.result(
-        stats, untested="" if isolated_leaders else "no leader was cut off for longer than its lease"
+        stats, untested="" if isolated_leaders else "no leader was isolated for longer than its lease"
     )
 
 
@@ -54,8 +54,8 @@ def _check_isolation(table: Table, findings: Findings, host: str, isolated_at: i
         return 0
     late_s, lease_s = seconds(until - expiry), seconds(lease.duration_ns)
     message = (
-        f"{host} was cut off from the store at {seconds(isolated_at)} s, "
-        f"and still acted {format_duration(late_s)} after its lease of {lease_s:g} s had expired"
+        f"{host} was isolated from the lock service at {seconds(isolated_at)} s, "
+        f"and was still working as leader {format_duration(late_s)} after its lease of {lease_s:g} s had expired"
     )
     finding = findings.new(WORKED_AFTER_EXPIRY, message, [index], [host], expiry, late_s=late_s, lease_s=lease_s)
     finding.since, finding.until = expiry, until
@@ -81,7 +81,7 @@ def _certain_work_reports(work_reports: Sequence[Op], isolated_at: int, healed: 
 
 def _worked_late(violation: Violation) -> str:
     late = format_duration(violation.numbers.get("late_s", 0))
-    return f"{name_servers(violation.servers)} acted {late} after its lease had expired"
+    return f"{name_servers(violation.servers)} was still working as leader {late} after its lease had expired"
 
 
 def _remark(summary: GuaranteeSummary) -> str:
@@ -89,13 +89,13 @@ def _remark(summary: GuaranteeSummary) -> str:
     result = summary.result
     if result.checked or not result.violations or summary.results["mutual-exclusion"].violations:
         return ""
-    return f"{_worked_late(max(result.violations, key=WORKED_AFTER_EXPIRY.extent))} ({result.name} is not claimed)."
+    return f"{_worked_late(max(result.violations, key=WORKED_AFTER_EXPIRY.extent))} ({result.name} is not enforced)."
 
 
 WORKED_AFTER_EXPIRY = ViolationType(
     code="worked-after-expiry",
     severity="high",
-    title="a candidate acted after its lease had expired",
+    title="a candidate kept working after its lease had expired",
     impact=lambda of: _worked_late(of.worst),
     rank=30,
     extent=by_number("late_s"),
@@ -104,7 +104,7 @@ WORKED_AFTER_EXPIRY = ViolationType(
 
 GUARANTEE = Guarantee(
     name="lease-expiry",
-    statement="A candidate that is cut off from the store stops acting before its lease ends.",
+    statement="A leader that is isolated from the lock service stops working before its lease expires.",
     category="safety",
     check=check,
     election=THROUGH_LEASE,
@@ -112,10 +112,10 @@ GUARANTEE = Guarantee(
     opt_in=True,
     warns_if_unenforced=lambda _: False,  # many leaders are meant to go on without their store
     stat_labels={
-        "isolated_leaders": "leaders cut off for longer than the lease",
-        "longest_late_s": "longest time acting after the expiry",
+        "isolated_leaders": "leaders isolated for longer than the lease",
+        "longest_late_s": "longest time working after the lease expired",
     },
-    condition="acts without a lease",
-    held=lambda _: "no leader that was cut off outlasted its lease",
+    condition="working without a lease",
+    held=lambda _: "no isolated leader kept working after its lease expired",
     remark=_remark,
 )

@@ -45,9 +45,9 @@ from onethrone.checker.wording import GuaranteeSummary
 LINE_DELAY_NS = 200_000_000
 """Maximum time by which a line can be late on a host that reports no stall."""
 
-BROKEN_UP = Reason("starved", "many short stalls may have broken up one long overlap")
+BROKEN_UP = Reason("starved", "short stalls explain each overlap, but together they may be one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
-HOW_TO_TAKE_TURNS = "print LEAD before each turn, once you hold the lock, and ACT at least three times in the turn"
+HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
 
 
 @dataclass
@@ -163,8 +163,9 @@ def _uncertainty_about_turns(table: Table) -> Reason | None:
         return None
     hosts = tuple(sorted(min(alternations)[1]))
     message = (
-        f"{join_with_and(hosts)} seemed to act together before any fault. Either they have no working lock, or they "
-        f"take quick turns. If they take turns, {HOW_TO_TAKE_TURNS}"
+        f"{join_with_and(hosts)} both seemed to be leader before any fault was injected. "
+        "Either the lock does not work, or they "
+        f"take turns quickly. If they take turns, {HOW_TO_TAKE_TURNS}"
     )
     return Reason(TURNS_UNCLEAR, message, hosts)
 
@@ -202,9 +203,10 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
         if (allowance.explained_by not in allowed or allowance.uncertainty) and report.index not in named:
             named.add(report.index)
             message = (
-                f"{report.process} acted once more at {seconds(report.time)} s, "
+                f"{report.process} printed one more ACT line at {seconds(report.time)} s, "
                 f"{format_age(seconds(report.time - rival.begun))} after {rival.host} had taken over, and no pause or "
-                "stall explains that. It may have worked without the lease: check the lease right before each act"
+                "stall explains it. It may have worked without the lease, "
+                "so check the lease right before each unit of work"
             )
             yield Reason("late-work-report", message, hosts)
 
@@ -234,12 +236,12 @@ def _describe(table: Table, overlap: Overlap, allowance: Allowance, findings: Fi
     names = [f"{one.host} (leading since {seconds(one.begun)} s)" for one in (older, newer)]
     message = _describe_overlap(names, names[1], spans)
     if allowance.explained_by is not None:
-        message += f" after {ALLOWANCES[allowance.explained_by]}"
+        message += f" because {ALLOWANCES[allowance.explained_by]}"
     elif allowance_s:
-        message += ", which faults do not fully excuse"
+        message += ", which is longer than the faults explain"
     disrupted = table.when("isolated", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
     if overlap.may_be_turns and not (lease_of(table).probed or allowance.explained_by or disrupted):
-        message += " (if they only take turns, print LEAD before each turn)"
+        message += " (if they are just taking turns, print LEAD before each turn)"
     ops = [older.work_reports[0].index, newer.work_reports[0].index, older.work_reports[-1].index]
     finding = findings.new(
         OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), allowance_s=allowance_s
@@ -254,16 +256,16 @@ def _uncertainties(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
         if leadership.unclear is not None:
             host, rival = leadership.host, leadership.unclear.host
             message = (
-                f"{host} acted again at {seconds(leadership.work_reports[0].time)} s, "
-                f"soon after {rival} had led, and may "
-                "never have given up the lead; print LEAD or a token when a new leadership begins"
+                f"{host} resumed working at {seconds(leadership.work_reports[0].time)} s, "
+                f"soon after {rival} had been leader, and may "
+                "never have given up leadership; print LEAD or a token whenever a candidate becomes leader"
             )
             yield Reason("tenure-unclear", message, (host, rival))
     if leaderships and not any(leadership.lasted > leadership.begun for leadership in leaderships):
         yield Reason(
             "too-few-work-reports",
-            "no leadership had enough acts for an overlap to show; "
-            "print ACT at least three times in each, from its start to its end, and keep one token for all of them",
+            "no leader printed enough ACT lines to detect an overlap; "
+            "print ACT at least three times from acquiring the lease to releasing it, always with the same token",
         )
 
 
@@ -274,21 +276,22 @@ def describe_spans(spans: Sequence[Span]) -> str:
     """Says how long two candidates both acted.
 
     >>> describe_spans([(0, 250_000_000), (10**9, 10**9)]), describe_spans([(0, 10**9)] * 3)
-    ('for 250 ms and again for a moment', 'for 3.00 s, in 3 stretches')
+    ('for 250 ms and again for a moment', 'for 3.00 s in total, over 3 periods')
     """
 
     def length(parts: Sequence[Span]) -> str:
         return f"for {format_duration(length_s)}" if (length_s := _length_s(parts)) else "for a moment"
 
     if len(spans) > 2:
-        return f"{length(spans)}, in {len(spans)} stretches"
+        return f"{length(spans)} in total, over {len(spans)} periods"
     return " and again ".join(length([span]) for span in spans)
 
 
 def _describe_overlap(names: Sequence[str], newer: str | None, spans: Sequence[Span]) -> str:
     if spans:
-        return f"{join_with_and(names)} both acted {describe_spans(spans)}"
-    return f"{next((name for name in names if name != newer), 'a candidate')} acted again once {newer} had taken over"
+        return f"{join_with_and(names)} were both leader {describe_spans(spans)}"
+    older = next((name for name in names if name != newer), "a candidate")
+    return f"{older} resumed working as leader after {newer} had taken over"
 
 
 def _impact(overlap: Violation) -> str:
@@ -300,12 +303,12 @@ def _impact(overlap: Violation) -> str:
 
 def _held(summary: GuaranteeSummary) -> str:
     stats = summary.result.stats
-    leaderships = plural(stats["tenures"], "leadership")
+    leaderships = plural(stats["tenures"], "leadership period")
     if "limits" in stats:
         return f"{leaderships} overlapped only where no lease can prevent it"
     if stats["overlaps"]:
         return f"{leaderships} overlapped only within the tolerance"
-    return f"no two candidates acted at once in {leaderships}"
+    return f"no two candidates were leader at the same time ({leaderships})"
 
 
 def _describe_limits(summary: GuaranteeSummary) -> str:
@@ -316,13 +319,14 @@ def _describe_limits(summary: GuaranteeSummary) -> str:
     count, tokens = summary.result.stats["limits"], summary.results["fencing-tokens"]
     fenced = tokens.stats.get("fenced_work_reports") if tokens.valid is True else None
     advice = (
-        f"Check the fencing token where the work lands: that would have refused {plural(fenced, 'late act')}."
+        "Make the protected resource check the fencing token: "
+        f"it would have rejected {plural(fenced, 'late operation')}."
         if fenced
-        else "If that can do harm, fence: make the resource refuse work from an old leader."
+        else "If this can do harm, use fencing: make the protected resource reject work from an old leader."
     )
     return (
-        f"A limit of leases: {_impact(longest)} after {ALLOWANCES[longest.explained_by or 'stalled']}"
-        f"{f' (one of {count} such overlaps)' if count > 1 else ''}. {advice}"
+        f"{_impact(longest)} because {ALLOWANCES[longest.explained_by or 'stalled']}"
+        f"{f' (one of {count} such overlaps)' if count > 1 else ''}. No lease can prevent this. {advice}"
     )
 
 
@@ -330,13 +334,13 @@ def _describe_slow_pace(summary: GuaranteeSummary) -> str:
     """A sentence on what the run could not see, if its acts were far apart; or nothing."""
     if summary.valid is False or not (pace_s := summary.result.stats.get("slow_pace_s")):
         return ""
-    return f"Acts were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
+    return f"ACT lines were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
 
 
 OVERLAP = ViolationType(
     code="overlap",
     severity="critical",
-    title="two candidates acted at once",
+    title="two candidates were leader at the same time",
     impact=lambda of: _impact(of.worst),
     rank=60,
     extent=by_number("overlap_s"),
@@ -345,19 +349,22 @@ OVERLAP = ViolationType(
 
 GUARANTEE = Guarantee(
     name="mutual-exclusion",
-    statement="No two candidates act at the same time.",
+    statement="No two candidates work as leader at the same time.",
     category="safety",
     check=check,
     election=THROUGH_LEASE,
     violation_types=(OVERLAP,),
     stat_labels={
+        "work_reports": "ACT lines",
+        "tenures": "leadership periods",
+        "overlaps": "overlaps between two leaders",
         "longest_overlap_s": "longest overlap",
-        "slow_pace_s": "usual time between two acts",
+        "slow_pace_s": "typical time between ACT lines",
         "limits": "overlaps that no lease can prevent",
-        "longest_limit_s": "the longest of those",
+        "longest_limit_s": "longest overlap that no lease can prevent",
     },
-    condition="two leaderships overlap",
+    condition="two leaders at once",
     held=_held,
-    unharmed=lambda summary: "" if summary.limits else "No two candidates acted at once.",
+    unharmed=lambda summary: "" if summary.limits else "No two candidates were leader at the same time.",
     remark=lambda summary: f"{_describe_limits(summary)} {_describe_slow_pace(summary)}".strip(),
 )

@@ -124,8 +124,8 @@ class LeaseFailoverWatch(Watch):
         """Says who acts."""
         working = sorted(one.host for one in self._monitor.leaderships())
         if len(working) > 1:
-            return f"{join_with_and(working)} still act together"
-        return f"{working[0]} still acts" if working else "nobody has taken over in time"
+            return f"{join_with_and(working)} are still working as leader at the same time"
+        return f"{working[0]} is still working as leader" if working else "no candidate took over in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
         lease, store_ns = lease_of(self._live.table), PAST_DEADLINE * (run.boot_deadline_ns + run.convergence_ns)
@@ -164,7 +164,7 @@ class LeaseFailoverWatch(Watch):
         if outcome == CONVERGED and self._unready and not table.faults_at(LAST):
             if now_ns - step_at < lease_of(table).failover_deadline_ns:
                 return ""
-            self._monitor.log(f"`ready` still fails on {join_with_and(sorted(self._unready))}; going on")
+            self._monitor.log(f"`ready` still fails on {join_with_and(sorted(self._unready))}; continuing")
         return outcome
 
     def _has_taken_turns(self, table: Table) -> bool:

@@ -7,7 +7,7 @@ permissions:
   contents: read
 
 env:
-  # Onethrone is not on PyPI. Name a checkout, a wheel, or git+URL@COMMIT of its repository.
+  # Onethrone is not on PyPI. Set this to a checkout, a wheel, or git+URL@COMMIT.
   ONETHRONE_SOURCE: ./vendor/onethrone
 
 jobs:
@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
-      - name: Install the packages for hosts, and the system under test
+      - name: Install the lab's dependencies and the system under test
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends \
@@ -34,7 +34,7 @@ jobs:
       - name: Run your own tests
         if: ${{ !cancelled() }}
         run: .venv/bin/pytest tests --onethrone-results results --junitxml results/pytest.xml
-      - name: Keep the runs
+      - name: Upload the results
         if: ${{ failure() }}
         uses: actions/upload-artifact@v4
         with:

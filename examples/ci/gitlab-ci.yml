@@ -4,7 +4,7 @@ onethrone:
   timeout: 30 minutes
   variables:
     DEBIAN_FRONTEND: noninteractive
-    # Onethrone is not on PyPI. Name a checkout, a wheel, or git+URL@COMMIT of its repository.
+    # Onethrone is not on PyPI. Set this to a checkout, a wheel, or git+URL@COMMIT.
     ONETHRONE_SOURCE: ./vendor/onethrone
   before_script:
     - apt-get update

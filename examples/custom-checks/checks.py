@@ -1,4 +1,4 @@
-"""A custom workload and promise, for etcd.  They need nothing but the standard library.
+"""A custom workload and a custom guarantee for etcd. They need no third-party client library.
 
 onethrone run --system etcd --hosts lab:3 --workload checks.py:Puts --guarantee checks.py:no_put_is_lost
 """
@@ -13,11 +13,11 @@ import onethrone
 
 
 def no_put_is_lost(ops: Iterable[onethrone.Op]) -> Iterator[onethrone.Violation]:
-    """Every acknowledged put is in every final list."""
+    """Every acknowledged put appears in every final listing of the keys."""
     puts = [op for op in ops if op.f == "put" and op.type == "ok"]
     lists = [op for op in ops if op.f == "list" and op.type == "ok"]
     if not puts or not lists:
-        raise onethrone.NotTested("it needs a put and a list that succeeded")
+        raise onethrone.NotTested("it needs at least one successful put and one successful list")
     for final in lists:
         keys = set(final.value)
         for put in puts:

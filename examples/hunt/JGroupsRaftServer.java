@@ -1,4 +1,4 @@
-// A set of numbers, replicated by jgroups-raft.  It answers the requests of a system file's driver on port 7000.
+// A set of numbers, replicated by jgroups-raft. It serves Onethrone's client requests on port 7000.
 import java.io.*;
 import java.net.*;
 import java.util.*;

@@ -1,4 +1,4 @@
-// A leader of jgroups-raft that reaches nobody acknowledges a write as soon as somebody reads.  See docs/findings.md.
+// An isolated jgroups-raft leader acknowledges a pending write as soon as it receives a read. See docs/findings.md.
 // java -cp 'jars/*' LoneLeader.java
 import java.io.*;
 import java.util.*;

@@ -1,4 +1,4 @@
-"""A follower that comes back from a partition must not depose the leader.  docs/incidents.md tells the story.
+"""A follower that returns from a partition must not force a leader change. See docs/incidents.md for the incident.
 
 Without `pre_vote`, this fails on etcd 3.4.
 """

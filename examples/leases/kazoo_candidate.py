@@ -1,6 +1,6 @@
-"""A careful replica with kazoo's Election: it exits as soon as kazoo says that the session is in doubt.
+"""A careful replica that uses kazoo's Election. It exits as soon as kazoo reports a suspended or lost session.
 
-While it leads, it also publishes its status once a second, without waiting for the answer.
+While it is leader, it also publishes its status once a second, without waiting for the response.
 """
 
 import itertools

@@ -1,8 +1,8 @@
 """A replica that uses kazoo's Election safely.
 
-kazoo may notice too late that its connection is dead.  So the leader checks for itself: it writes to its own znode,
-which succeeds only while it holds the lock.  It then works for less than half a session, counted from when it sent
-the write.  A read would not do, because a server that has lost its quorum may still answer one.
+kazoo may notice too late that its connection is dead, so the leader checks for itself. It writes to its own znode,
+which succeeds only while it holds the lock. It then works for less than half the session timeout, measured from when it
+sent the write. A read is not enough, because a server that has lost its quorum may still answer reads.
 """
 
 import os
@@ -26,7 +26,7 @@ def work() -> None:
         sent = time.monotonic()
         renewal = client.set_async(f"/example/{election.lock.node}", NAME.encode())
         if not (renewal.wait(LEASE_S / 2) and renewal.successful()):
-            print("the lock is in doubt")
+            print("could not confirm the lock")
             os._exit(1)
         client.set_async("/status", NAME.encode())
         for _ in range(5):

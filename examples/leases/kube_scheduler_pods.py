@@ -1,4 +1,4 @@
-"""Gives the scheduler work: one node, and two new pods a second.  It runs beside each candidate."""
+"""Gives the scheduler work: one node, and two new pods a second. It runs on each candidate's host."""
 
 import contextlib
 import http.client
@@ -16,11 +16,11 @@ POD = {
     "spec": {"containers": [{"name": "idle", "image": "none"}], "tolerations": [{"operator": "Exists"}]},
 }
 CONTEXT = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-CONTEXT.check_hostname, CONTEXT.verify_mode = False, ssl.CERT_NONE  # the store has a self-signed certificate
+CONTEXT.check_hostname, CONTEXT.verify_mode = False, ssl.CERT_NONE  # the API server has a self-signed certificate
 
 
 def send(method: str, path: str, body: dict) -> None:
-    """Errors are expected: the object may exist already, and faults cut connections."""
+    """Errors are expected: the object may exist already, and faults break connections."""
     headers = {"Authorization": f"Bearer {os.environ['KUBERNETES_TOKEN']}", "Content-Type": "application/json"}
     url = f"{os.environ['KUBERNETES_URL']}/api/v1/{path}"
     request = urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)

@@ -1,4 +1,4 @@
-"""A replica that uses the election of the Python Kubernetes client, as the library's own example does."""
+"""A replica that uses the Python Kubernetes client's leader election, as the library's own example does."""
 
 import contextlib
 import importlib
@@ -18,9 +18,9 @@ stopped = threading.Event()
 
 
 def lock_class(kind: str) -> type:
-    """Releases before 37 have only the lock in a ConfigMap."""
+    """Returns the lock class to use. Releases before 37 only have the ConfigMap lock."""
     if kind not in ("lease", "configmap"):
-        sys.exit(f"lock needs lease or configmap, not {kind}")
+        sys.exit(f"lock must be lease or configmap, not {kind}")
     if kind == "lease":
         with contextlib.suppress(ModuleNotFoundError):
             return importlib.import_module("kubernetes.leaderelection.resourcelock.leaselock").LeaseLock
@@ -33,7 +33,7 @@ def work() -> None:
         time.sleep(0.2)
 
 
-urllib3.disable_warnings()  # the store has a self-signed certificate
+urllib3.disable_warnings()  # the API server has a self-signed certificate
 config.load_kube_config()
 lock = lock_class(sys.argv[1])("example", "default", f"{os.environ['ONETHRONE_NAME']}-{uuid.uuid4()}")
 settings = electionconfig.Config(

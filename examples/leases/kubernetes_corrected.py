@@ -1,7 +1,8 @@
-"""A replica that uses the election of the Python Kubernetes client safely.
+"""A replica that uses the Python Kubernetes client's leader election safely.
 
-The library's requests have no timeout, so it may never report that the lease is lost.  This replica does not wait for
-that.  It works only while its latest renewal is recent, counted from when the request was sent, and then it exits.
+The library's requests have no timeout, so it may never report that the lease is lost. This replica does not rely on
+the library for that. It stops working and exits once its last successful renewal is too old, measured from when the
+request was sent.
 """
 
 import functools
@@ -21,7 +22,10 @@ RENEW_DEADLINE_S = LEASE_S * 2 // 3
 class Election(leaderelection.LeaderElection):
     valid_until = 0.0
     token = 0
-    """The version of the Lease that we replaced, or 0 if we created it.  Only one update of a version succeeds."""
+    """The fencing token: the version of the Lease that we replaced, or 0 if we created it.
+
+    It is unique, because only one update of each version can succeed.
+    """
 
     def update_lock(self, record: object) -> bool:
         if not self.valid_until:
@@ -32,7 +36,7 @@ class Election(leaderelection.LeaderElection):
         sent = time.monotonic()
         try:
             renewed = super().try_acquire_or_renew()
-        except urllib3.exceptions.HTTPError as error:  # the library lets it end the election
+        except urllib3.exceptions.HTTPError as error:  # the library would let this error end the election
             print(f"no answer from the API server: {error}")
             return False
         if renewed:
@@ -47,7 +51,7 @@ def work() -> None:
     os._exit(1)  # the main thread may hang in a request
 
 
-urllib3.disable_warnings()  # the store has a self-signed certificate
+urllib3.disable_warnings()  # the API server has a self-signed certificate
 config.load_kube_config()
 lock = LeaseLock("example", "default", f"{os.environ['ONETHRONE_NAME']}-{uuid.uuid4()}")
 for name in ("read_namespaced_lease", "create_namespaced_lease", "replace_namespaced_lease"):

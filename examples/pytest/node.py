@@ -1,4 +1,4 @@
-"""A replica that works only while it holds a lease in Redis.  It prints ACT each time that it works."""
+"""A replica that works only while it holds a lease in Redis. It prints ACT for each unit of work."""
 
 import os
 import time

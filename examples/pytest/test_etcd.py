@@ -1,4 +1,4 @@
-"""etcd3gw against three etcd members, with operations and a promise of our own."""
+"""etcd3gw against three etcd members, with custom operations and a custom guarantee."""
 
 import contextlib
 from collections.abc import Iterable, Iterator
@@ -15,14 +15,14 @@ def connect(endpoint: onethrone.Endpoint) -> etcd3gw.Etcd3Client:
 
 
 def put(cluster: onethrone.Cluster, host: str, color: str) -> bool:
-    """Returns whether it succeeded.  A request fails if the leader changes meanwhile."""
+    """Returns whether the put succeeded. It can fail if the leader changes during the request."""
     with contextlib.suppress(Etcd3Exception), cluster.operation("put", color, server=host):
         return connect(cluster.endpoint(host)).put("color", color)
     return False
 
 
 def get(cluster: onethrone.Cluster, host: str) -> bool:
-    """Returns whether it succeeded.  The promise judges the value."""
+    """Returns whether the read succeeded. The guarantee below checks the value."""
     with contextlib.suppress(Etcd3Exception), cluster.operation("get", server=host) as op:
         op.value = b"".join(connect(cluster.endpoint(host)).get("color")).decode()
         return True

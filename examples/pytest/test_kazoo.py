@@ -22,12 +22,12 @@ def client(cluster: onethrone.Cluster) -> Iterator[KazooClient]:
 
 @pytest.mark.onethrone(system="zookeeper", hosts="lab:3")
 def test_the_session_survives_a_failover(cluster: onethrone.Cluster, client: KazooClient) -> None:
-    with contextlib.suppress(NodeExistsError):  # from a retry, if the first answer was lost
+    with contextlib.suppress(NodeExistsError):  # raised by a retry if the first response was lost
         client.retry(client.create, "/worker", b"idle", ephemeral=True)
     old = cluster.leader()
     with cluster.partition(old):
         cluster.wait_for_leader(other_than=old)
         client.retry(client.set, "/worker", b"busy")
     cluster.wait_for_convergence()
-    value, _ = client.retry(client.get, "/worker")  # an ephemeral node would have ended with its session
+    value, _ = client.retry(client.get, "/worker")  # an ephemeral node would be gone if the session had expired
     assert value == b"busy"

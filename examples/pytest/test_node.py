@@ -1,4 +1,4 @@
-"""Our own election: three replicas of node.py compete for a lease in Redis."""
+"""Tests an application's own leader election: three replicas of node.py compete for a lease in Redis."""
 
 import pytest
 
@@ -12,4 +12,4 @@ def test_another_replica_takes_over(cluster: onethrone.Cluster) -> None:
     old = cluster.leader()
     with cluster.kill(old):
         cluster.wait_for_leader(other_than=old)
-    # Onethrone now checks that no two replicas ever acted at once.
+    # Onethrone now checks that no two replicas ever worked as leader at the same time.

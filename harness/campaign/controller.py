@@ -247,7 +247,7 @@ class Controller:
         if self._signals > self._signals_seen:
             again, self._signals_seen = self._signals_seen > 0, self._signals
             self._stop_reason = INTERRUPTED
-            progress.current().print("onethrone: stopping; continue later with --resume")  # even with --quiet
+            progress.current().print("onethrone: stopping; you can continue later with --resume")  # even with --quiet
             for worker in self.workers:
                 if worker.child is not None and not worker.is_checking:
                     if again:
@@ -286,17 +286,17 @@ class Controller:
         assert pending is not None
         self.state.append("lost", id=pending.job.id, why=why)
         self.state.waiting.append(pending)
-        self._log(f"{pending.job.id}  lost on {(worker.machine or self._launcher).name}, so it runs again: {why}")
+        self._log(f"{pending.job.id}  no result from {(worker.machine or self._launcher).name}, rerunning: {why}")
 
     def _on_machine_change(self, name: str, problem: str) -> None:
         self.state.append("machine", name=name, why=problem)
-        _announce(f"{name} takes no runs for now: {problem}" if problem else f"{name} takes runs")
+        _announce(f"{name} is unavailable: {problem}" if problem else f"{name} is ready for runs")
 
     def _halt(self, why: str, details: str = "") -> None:
         """Start no more runs.  The log has the `details` in place of `why`."""
         if not self._stop_reason:
             self._stop_reason = why
-            self._log(f"starting no more runs: {details or why}")
+            self._log(f"not starting any more runs: {details or why}")
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
@@ -358,7 +358,7 @@ class Controller:
         if skipped := host_shrink.reason_to_skip(pending.job, totals, self.plan, budget_s):
             self.state.count_host_shrink(pending.job, skipped)
         else:
-            self._log(f"{pending.job.id}  running it again and shrinking it, for up to {durations.text(budget_s)}")
+            self._log(f"{pending.job.id}  reproducing and shrinking the failure, for up to {durations.text(budget_s)}")
             worker.budget_s = budget_s
             self._start(worker, pending)
 
@@ -382,7 +382,7 @@ class Controller:
         elif all(not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self.workers):
             needs_s, left_s = round(min(expected_s.values(), default=0)), max(0, round(self._left_s()))
             needs, left = durations.text(needs_s), durations.text(left_s)
-            self._halt(TIME_UP, f"the next one would take about {needs}, with only {left} left")
+            self._halt(TIME_UP, f"the next run would take about {needs}, and the campaign has only {left} left")
 
     def _expected_s(self, worker: Worker, target: str) -> float:
         """How long a run of this target takes here; 0 if it has to start anyway (rule 4)."""
@@ -503,7 +503,7 @@ class Controller:
             self._postpone(worker)
             return
         pending.exited, pending.code = True, exit_codes.HARNESS_FAILED
-        pending.why = f"no process could be started: {error.strerror}"
+        pending.why = f"the process could not be started: {error.strerror}"
         if pending.job.shrinks_on_hosts:
             self._count_shrink(worker, pending.job, pending.why)
         else:
@@ -550,7 +550,7 @@ class Controller:
             self._start(worker, pending, check_only=True)
         else:
             problem = self._problem(
-                pending.job, f"it could not be judged: {why or exit_reason(code, folder, CHECK_OUT)}"
+                pending.job, f"the run could not be checked: {why or exit_reason(code, folder, CHECK_OUT)}"
             )
             self._count(worker, JobOutcome(inconclusive=1, harness=[problem]))
 
@@ -590,7 +590,7 @@ class Controller:
             ):  # side by side, they count once
                 shared.failures_in_a_row += 1
                 if shared.failures_in_a_row == 2:
-                    _announce(f"runs keep failing on {worker.name}: {outcome.harness[0].why}")
+                    _announce(f"runs on {worker.name} keep ending in errors: {outcome.harness[0].why}")
                 until = self._clock.now() + backoff_s(shared.failures_in_a_row)
                 shared.backoff_until = max(shared.backoff_until, until)
 
@@ -607,7 +607,7 @@ class Controller:
         if (bool(why), self._disk_full) != (bool(self.state.totals.no_room), was_full):
             self.state.append("disk", why=why)
             if not self._stop_reason:
-                _announce(f"waiting for room: {why}" if why else "the disk has room again")
+                _announce(f"waiting for disk space: {why}" if why else "disk space is available again")
         for worker in self.workers if self._disk_full else ():
             if worker.child is not None:
                 worker.child.stop(DISK_FULL)
@@ -625,7 +625,7 @@ class Controller:
         self.state.open()
         orphans = stop_orphans(self.folder, self.plan.deadlines.end_s)
         if orphans:
-            self._log(f"{quantity(orphans, 'process', 'processes')} of the previous controller stopped")
+            self._log(f"stopped {quantity(orphans, 'process', 'processes')} left over from the previous session")
         for pending in list(self.state.totals.pending.values()):
             if pending.job.kind != OLD_BATCH:
                 self._recover_job(pending)

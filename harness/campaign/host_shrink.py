@@ -42,8 +42,8 @@ HEALING_S = 5.0
 FAULT_TYPES_LISTED = 6
 
 _SKIPPED: dict[Status, str] = {
-    "off": "Not shrunk: the plan allows no time for it ([shrink] share = 0).",
-    "out-of-time": "Not shrunk: there was no time left for it.",
+    "off": "Not shrunk: the plan disables shrinking ([shrink] share = 0).",
+    "out-of-time": "Not shrunk: the campaign had no time left.",
 }
 
 
@@ -117,7 +117,7 @@ def result_of(
         bytes=size_of(folder),
     )
     search = shrink_file.load(folder)
-    ending = "the search failed" if error else "the campaign was stopped" if interrupted else "the time ran out"
+    ending = "the shrink command failed" if error else "the campaign was stopped" if interrupted else "time ran out"
     if error and not (search and search.failing):
         reason = error.replace(f"{campaign}/", "").rstrip(".")
         return replace(result, status="failed", message=f"Not shrunk, because {ending}: {reason}.")
@@ -154,17 +154,17 @@ def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
     """`ending` says what cut the search short, if anything did."""
     cut_short = "" if search.whole else f" before {ending}"
     if not search.failing:
-        return f"Not shrunk: it did not fail again in {plural(search.runs, 'run')}{cut_short}."
+        return f"Not shrunk: the failure was not reproduced in {plural(search.runs, 'run')}{cut_short}."
     faults = plural(search.faults_before, "fault")
     if status == "shrunk":
         return f"Shrunk from {faults} to {search.faults}{cut_short}. {search.rates}"
-    return f"Nothing smaller than {faults} failed{cut_short}. {search.rates}"
+    return f"No failing case with fewer than {faults} was found{cut_short}. {search.rates}"
 
 
 def _narrative(search: ShrunkOnHosts) -> str:
     """The smallest case's faults, if they are few, and its damage."""
     nouns = [fault_type_noun(fault_type) for fault_type in search.fault_types]
-    faults = f"{'Its only fault' if len(nouns) == 1 else 'Its faults'}: {join_with_and(nouns) or 'none'}."
+    faults = f"{'Remaining fault' if len(nouns) == 1 else 'Remaining faults'}: {join_with_and(nouns) or 'none'}."
     return f"{faults if len(nouns) <= FAULT_TYPES_LISTED else ''} {search.impact}".strip()
 
 

@@ -57,7 +57,9 @@ OLD_BATCH = "simulate"
 """The kind of version 0.4's batches of simulated runs.  They are still read, but never started."""
 
 FILE = "campaign.jsonl"
-REMEDY = "It was changed or damaged. Restore it from a copy, or start a new campaign; the existing runs are kept."
+REMEDY = (
+    "The journal was edited or corrupted. Restore it from a backup, or start a new campaign; existing runs are kept."
+)
 
 # Readers refuse numbers outside these ranges, so sums and dates cannot overflow.
 Amount = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
@@ -165,10 +167,10 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
             try:
                 yield _decoder.decode(_old_files.upgrade_saved(line, FILE))
             except JSON_ERRORS:
-                message = "this line is not an entry of a campaign's journal, which is a JSON object"
+                message = "invalid journal entry: the line is not a JSON object"
                 raise UsageError(message, where=f"{path}:{number}", remedy=REMEDY) from None
     except OSError as error:
-        raise UsageError(f"{path}: this is not a campaign: {error.strerror}") from None
+        raise UsageError(f"{path}: cannot read the campaign's journal: {error.strerror}") from None
 
 
 def job_of(entry: dict[str, Any]) -> Job:

@@ -116,21 +116,21 @@ class CampaignState:
 
     def _unwritable(self, error: OSError) -> HarnessError:
         return HarnessError(
-            f"{self._journal.path}: the journal cannot be written: {error.strerror}",
-            remedy="Once it can, continue with `onethrone campaign --resume`.",
+            f"{self._journal.path}: cannot write the campaign's journal: {error.strerror}",
+            remedy="Fix the problem, then continue with `onethrone campaign --resume`.",
         )
 
     def low_space(self) -> str:
         """Why another job would leave too little of the disk free; empty if it would not."""
         free, limit_mb = self.free(), self.plan.budget.free_mb
         is_low = free - self._job_bytes() < limit_mb * MB
-        return f"the disk has {free / MB:.0f} MB free, and {limit_mb:g} MB must stay free" if is_low else ""
+        return f"the disk has {free / MB:.0f} MB free, and the plan reserves {limit_mb:g} MB" if is_low else ""
 
     def over_budget(self) -> str:
         """Why another job would make the campaign larger than its plan allows; empty if it would not."""
         used, limit_mb = self.totals.kept_bytes, self.plan.budget.disk_mb
         is_over = used + self._job_bytes() > limit_mb * MB
-        return f"the campaign keeps {used / MB:.0f} MB, and may keep {limit_mb:g} MB" if is_over else ""
+        return f"the results take {used / MB:.0f} MB, and the plan's limit is {limit_mb:g} MB" if is_over else ""
 
     def _job_bytes(self) -> int:
         return max(EXPECTED_BYTES, self.totals.largest_bytes)
@@ -245,22 +245,25 @@ class CampaignState:
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
         label = f"{job.target}, {job.servers} servers, {job.faults}"
-        label = f"canary {job.bug}" if job.canary else f"{label}, bug {job.bug}" if job.bug else label
+        if job.canary:
+            label = f"self-test with the planted bug {job.bug}"
+        elif job.bug:
+            label += f", bug {job.bug}"
         problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
-        label += f", repeats {job.repeats}" if job.repeats else ""
-        label += f", repeats {job.confirms} at your own settings" if job.confirms else ""
-        label += f", in place of {job.replaces}" if job.replaces else ""
-        verdict = "lost" if outcome.lost else outcome.word
-        verdict += ", so it is repeated" if job.id in self.totals.repeats else ""
+        label += f", rerun of {job.repeats}" if job.repeats else ""
+        label += f", rerun of {job.confirms} with your normal timeouts" if job.confirms else ""
+        label += f", replaces the aborted run {job.replaces}" if job.replaces else ""
+        verdict = "discarded" if outcome.lost else outcome.word
+        verdict += ", will be rerun" if job.id in self.totals.repeats else ""
         self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
 
     def follow_up(self, group: FailureGroup) -> None:
-        planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
+        planted = f" (planted bug {group.failure.signature.bug})" if group.failure.signature.bug else ""
         impact = next(iter(group.failure.impact), group.failure.message)
         if others := companions(group, self.totals.groups.values()):
             self._log(f"{group.id}  another symptom of {others[0].id}: {impact}")
         else:
-            progress.current().announce(f"{group.id}  a new failure of {group.target}{planted}: {impact}")
+            progress.current().announce(f"{group.id}  new failure in {group.target}{planted}: {impact}")
         run = group.failure.folder
         if run and registry.is_simulated(group.failure.signature.system) and not group.failure.signature.is_custom:
             for kind in follow_up.KINDS:
@@ -331,7 +334,7 @@ def _refuse_to_overwrite(folder: Path) -> None:
     if ran or (folder / "summary.json").exists():
         content = "runs" if ran else "results (summary.json)"
         raise UsageError(
-            f"the journal is empty, but there are {content}; resuming would overwrite them",
+            f"the journal is empty, but the campaign's folder contains {content}; resuming would overwrite them",
             where=str(folder / journal.FILE),
-            remedy="Restore the journal from a copy, or start a new campaign. Nothing was changed.",
+            remedy="Restore the journal from a backup, or start a new campaign. Nothing was changed.",
         )

@@ -16,6 +16,7 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.harness import Option, UsageError
+from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
@@ -23,6 +24,7 @@ from onethrone.harness.cli.options import (
     SUPPLIES,
     VERBOSE,
     RunPath,
+    WholeNumber,
     flags,
     jobs_option,
 )
@@ -33,7 +35,7 @@ from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import checks, supplies, system_option, trust
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
@@ -56,26 +58,44 @@ RUNS, RUNS_MAX = 3, 1000
 """The default of --runs, and its maximum."""
 
 
-@click.command()
+@click.command(
+    cls=GroupedCommand,
+    headings={
+        "Search": ["--versions", "--install", "--guarantee", "--runs", "--jobs", "--resume"],
+        "Packed runs": ["--upload", "--set"],
+    },
+)
 @click.argument("run", metavar="[RUN|FOLDER]", required=False, type=RunPath(needs_faults=True))
 @click.option(
-    "--versions", metavar="A..B|A,B,C", help="The releases to search: a range, or a list. A.. ends with the newest."
+    "--versions",
+    metavar="A..B|A,B,C",
+    help="The releases to search, as a range or a list. Omit B to search up to the newest release.",
 )
 @click.option(
     "--install",
     metavar="COMMAND",
-    help="Install each version with this shell command, which contains {version} and prints the version's settings "
-    "as KEY=VALUE lines. Default: the system fetches its releases.",
+    help="A shell command that installs one release. It must contain {version}, and print the system's settings for "
+    "that release as KEY=VALUE lines. Default: Onethrone downloads the releases.",
 )
-@click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release. Default: 3.")
-@jobs_option("Make up to N runs of a release side by side. Default: as many as this machine carries.")
+@click.option("--runs", type=WholeNumber(1, RUNS_MAX), help="Number of runs per release. Default: 3.")
+@jobs_option("Do up to N runs of a release in parallel. Default: as many as this machine can handle.")
 @click.option(
-    "--guarantee", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
+    "--guarantee",
+    metavar="NAME",
+    help="The guarantee that a bad release violates. Default: the first one that RUN violated.",
 )
-@flags("hosts", "start_timeout_s", *SAFETY, system="The system under test. Default: the one in RUN's plan.", **SUPPLIES)
+@flags(
+    "start_timeout_s",
+    *SAFETY,
+    system="The system under test. Default: the same as in RUN.",
+    hosts=f"{HOSTS_HELP} Default: the same as in RUN.",
+    **SUPPLIES,
+)
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print bisect.json and its folder.")
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print the result as JSON: the contents of bisect.json, plus its folder."
+)
 @QUIET
 @VERBOSE
 def bisect(
@@ -91,21 +111,26 @@ def bisect(
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Run the schedule of a failed run with several releases, to find the one that fixed or introduced the bug.
-
-    RUN is a run's folder, a campaign's failure such as g1, or a schedule with --system, --hosts and --guarantee.
+    """Find the release that introduced or fixed a bug, by repeating a failed run on different releases.
 
     \b
+    Examples:
+      # Search a range of releases with the faults of the last run
       onethrone bisect results/latest --versions 0.3.11..0.3.17
+      # Install each release with your own script
       onethrone bisect RUN --versions 3.8.4,3.9.3 --install './get {version}'
-      onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
+      # Continue after Ctrl-C, a crash or a reboot
+      onethrone bisect --resume
+
+    RUN is a run's folder, or the ID of a failure in the latest campaign, such as g1. It can also be a schedule file,
+    together with --system, --hosts and --guarantee.
     """
     if resume:
         fixed = {"versions": versions, "install": install, "guarantee": guarantee}
         may_change = (*SAFETY, "start_timeout_s")
         fixed |= {keyword: str(value) for keyword, value in options.items() if keyword not in may_change}
         if conflicts := [Option(keyword) for keyword, value in fixed.items() if value]:
-            raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
+            raise UsageError(f"{conflicts[0]} cannot be changed with --resume; remove the option")
         path = (run or results / NAME / "latest").resolve()
         plan, bisection = _load(path, options)
         plan = with_start_timeout(plan, options)
@@ -113,7 +138,9 @@ def bisect(
         run_folder = folders.reopen(path)
     else:
         if run is None or versions is None:
-            raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
+            raise UsageError(
+                "bisect needs a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`."
+            )
         plan, bisection = _new_bisection(folders.resolve(run), versions, install, guarantee, options)
         bisection.runs_per_release = runs or RUNS
         plan = within_limits(with_consent(with_start_timeout(plan, options), options), options)
@@ -192,7 +219,9 @@ def _new_bisection(
     names = _versions(versions, under_test, install)
     violated = violated_guarantees(file.with_name("results.json")) or ()
     if not guarantee and not violated:
-        raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --guarantee.")
+        raise UsageError(
+            f"{run}: found no saved result with a violated guarantee", remedy="Choose the guarantee with --guarantee."
+        )
     custom_names = [custom.name_of(reference) for reference in plan.guarantees or ()]
     (guarantee, *_) = catalog.current_names([(guarantee or violated[0]).replace("_", "-")], custom_names)
     if guarantee in violated and guarantee in custom_names:
@@ -201,7 +230,7 @@ def _new_bisection(
     plan = custom.for_search(plan, guarantee)
     guarantees = (*catalog.guarantees_of(profile.election), *map(custom.name_of, plan.guarantees or ()))
     if guarantee not in guarantees:
-        raise UsageError(f"there is no {guarantee!r}{did_you_mean(guarantee, guarantees)}", where="--guarantee")
+        raise UsageError(f"unknown guarantee {guarantee!r}{did_you_mean(guarantee, guarantees)}", where="--guarantee")
     load_schedule(plan)
     if not install:
         for name in (names[0], names[-1]):
@@ -249,9 +278,9 @@ def _versions(text: str, system: System, install: str | None) -> list[str]:
             return select_releases(text, system.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
-    remedy = 'Give its library with --pypi, or with version = "{version}" under [programs] in its file.'
+    remedy = 'Name its library with --pypi, or set version = "{version}" under [programs] in its system file.'
     raise UsageError(
-        f"{system.profile().name} has no releases to fetch: give --install, or another --system",
+        f"Onethrone cannot download releases of {system.profile().name}; use --install, or another --system",
         remedy=remedy if system.profile().lease else "",
     )
 
@@ -277,5 +306,5 @@ def _create_folder(plan: Plan, bisection: Bisection, results: Path) -> folders.R
         _save_plan(plan, bisection, run_folder.path)
     except OSError as error:
         run_folder.discard()
-        raise UsageError(f"{run_folder.path}: cannot create the bisection there: {error.strerror}") from None
+        raise UsageError(f"{run_folder.path}: cannot write to this folder: {error.strerror}") from None
     return run_folder

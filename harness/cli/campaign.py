@@ -19,7 +19,7 @@ import msgspec
 
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.plural import join_with_and
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
@@ -31,6 +31,7 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import PLAN
 from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.remote import mirror
+from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
@@ -38,6 +39,7 @@ from onethrone.harness.cli.options import (
     SAFETY,
     VERBOSE,
     Duration,
+    WholeNumber,
     dask_workers,
     described_system,
     flag,
@@ -51,7 +53,7 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option, trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
 from onethrone.harness.plan.file import own_copy
-from onethrone.harness.plan.options import OPTIONS, Options, TimePlan
+from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, Options, TimePlan
 from onethrone.harness.plan.schema import Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
@@ -63,8 +65,9 @@ from onethrone.nemesis.generator import MIN_DURATION_S
 DEFAULT = Path("campaign.toml")
 _LIMIT_OPTIONS = ("max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
 _NAME_YOUR_SYSTEM = (
-    "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to get a plan to edit.\n"
-    "  `onethrone list systems` lists the built-in ones. docs/writing-a-system.md shows how to add yours."
+    "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to write a plan that you "
+    "can edit.\n"
+    "  `onethrone list systems` shows the built-in systems, and docs/writing-a-system.md explains how to add yours."
 )
 
 
@@ -119,48 +122,56 @@ class _Options:
         return {key: value for key, value in keys.items() if value is not None}
 
 
-@click.command()
+@click.command(
+    cls=GroupedCommand, headings={"Campaign": ["--for", "--time-limit", "--seed", "--jobs", "--init", "--resume"]}
+)
 @click.argument("path", metavar="[PLAN.toml|FOLDER]", required=False, type=click.Path(path_type=Path))
 @flag(
     "system",
     "systems",
     multiple=True,
-    help="Test this system, without a plan: NAME, NAME@VERSION, compose.yaml, thing.toml, or a plug-in as "
-    "MODULE:CLASS. Several systems take turns.",
+    help="What to test, if you have no plan file: a built-in system as NAME or NAME@VERSION, a Compose file, a TOML "
+    "system file, or a plug-in as MODULE:CLASS. Several systems take turns.",
 )
 @flags(
     *candidate_options.KEYWORDS,
-    settings="Change a setting of every --system. For one of several, write NAME/KEY=VALUE.",
+    settings="Change a setting of every --system. To change only one system, write --system NAME/KEY=VALUE.",
 )
 @click.option(
-    "--for", "length_s", metavar="8h", type=Duration(), help="Run for this long. Default: the plan's length, or 8h."
+    "--for",
+    "length_s",
+    metavar="8h",
+    type=Duration(),
+    help="The length of the whole campaign. Default: the plan's length, or 8h.",
 )
 @flag(
     "hosts",
     multiple=True,
-    help="Create N throwaway hosts, or use existing hosts. Several sets of hosts run in parallel. Default: the plan's, "
-    "or in a lab: clusters of 3 and 5, or a store and three candidates.",
+    help=f"{HOSTS_HELP} Several sets of hosts run in parallel. Default: the plan's hosts, or labs with 3 and 5 servers "
+    "(for a lock test, the lock service and three candidates).",
 )
 @click.option(
-    "--jobs", type=click.IntRange(1, 1024), help="Number of labs side by side. Default: as many as the machine carries."
+    "--jobs",
+    type=WholeNumber(1, 1024),
+    help="Run up to N local test clusters in parallel. Default: as many as this machine can handle.",
 )
-@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Also make labs on the workers of this Dask cluster.")
+@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Also run labs on the workers of this Dask cluster.")
 @flags(
     "ssh_config",
     "start_timeout_s",
     *SAFETY,
     *_LIMIT_OPTIONS,
-    time_limit_s="Length of each run on hosts. Default: 120 s, or longer if the system's bounds need it.",
-    speedup="Divide the system's timeouts by N for four fifths of the time. 1: only your own settings. Default: as "
-    "much as the system allows.",
-    seed="The first seed. Default: the plan's, or with --system a new one.",
+    time_limit_s="The length of each run. Default: 120 s, or longer for systems with slow failovers.",
+    speedup="Spend 80% of the campaign with the system's timeouts divided by N, to test more elections. Use 1 to "
+    "test only your normal timeouts. Default: the highest factor that the system allows.",
+    seed="The first random seed. Default: the plan's seed, or a new one with --system.",
 )
-@click.option("--dry-run", is_flag=True, help="Print what would run, and about how often. Do nothing.")
+@click.option("--dry-run", is_flag=True, help="Only print what would be tested, and roughly how many runs would fit.")
 @click.option(
     "--init",
     is_flag=True,
-    help="Write a plan to PLAN.toml (default: campaign.toml), and exit: a short one for --system, or else one with "
-    "every key.",
+    help="Write a plan to PLAN.toml (default: campaign.toml) and exit. With --system, the plan is short and ready to "
+    "run. Without it, the plan is a template that shows every key.",
 )
 @click.option("--resume", is_flag=True, help="Continue the campaign in FOLDER. Default: the latest one.")
 @RESULTS
@@ -168,15 +179,21 @@ class _Options:
 @QUIET
 @VERBOSE
 def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
-    """Test a system for hours, shrink what fails, and write one report.
+    """Test a system with many runs for hours, reduce each failure to a small case, and write one report.
 
     \b
+    Examples:
+      # Test etcd overnight
       onethrone campaign --system etcd --for 8h
+      # Preview a campaign that tests two systems
       onethrone campaign --system etcd --system ./thing.toml --dry-run
+      # Test your own program, which holds a lock in etcd
       onethrone campaign --store etcd --candidate ./my-operator --for 1h
+      # Save the settings as a plan that you can edit, then run the plan
       onethrone campaign --init nightly.toml --system etcd
       onethrone campaign nightly.toml
-      onethrone campaign --resume           after a kill, a reboot, or Ctrl-C
+      # Continue after Ctrl-C, a crash or a reboot
+      onethrone campaign --resume
     """
     if not options.keys().isdisjoint(candidate_options.KEYWORDS):
         systems = (str(with_system(options | {"system": ",".join(systems)})["system"]),)
@@ -192,22 +209,27 @@ def _check_options(options: _Options) -> None:
     """Raise UsageError for options that contradict each other."""
     shaping = options.plan_keys().keys() - {"length"}
     if options.init and (options.resume or options.dry_run):
-        other = "--resume continues a campaign" if options.resume else "--dry-run writes nothing"
-        raise UsageError(f"--init writes a plan, and {other}; give one of them")
+        other = "--resume" if options.resume else "--dry-run"
+        raise UsageError(f"--init only writes a plan, so it cannot be combined with {other}")
     if options.init and options.scheduler:
-        raise UsageError("a plan names no cluster", remedy="Give --scheduler when you start the campaign.")
+        raise UsageError(
+            "--scheduler cannot be saved in a plan", remedy="Pass --scheduler when you start the campaign."
+        )
     if options.init and options.has_limits:
-        raise UsageError("--init takes no limits", remedy="Set max_down and never under [hosts] in the plan it writes.")
+        raise UsageError(
+            "--init cannot be combined with --max-down or --never",
+            remedy="Write the plan first, then set max_down and never under [hosts].",
+        )
     if options.resume and (options.systems or options.changes or shaping):
         raise UsageError(
-            "--resume continues a campaign with its own systems, hosts and seeds",
-            remedy="Leave out the options that change them, or start a new campaign.",
+            "--resume cannot change a campaign's systems, hosts or seeds",
+            remedy="Remove the options that change them, or start a new campaign.",
         )
     if not options.systems and (options.changes or options.target_limits or (options.init and options.plan_keys())):
-        raise UsageError("these options need a system", remedy=_NAME_YOUR_SYSTEM)
+        raise UsageError("these options need --system", remedy=_NAME_YOUR_SYSTEM)
     if options.systems and options.path and not options.init:
         raise UsageError(
-            f"{options.path} is a plan, and names its own systems", remedy="Give the plan or --system, but not both."
+            f"the plan {options.path} already names its systems", remedy="Pass either a plan or --system, not both."
         )
 
 
@@ -216,8 +238,8 @@ def _check_hosts(options: _Options) -> None:
     for hosts in options.hosts:
         if (count := len(provisioners.parse(hosts).names)) < least:
             raise UsageError(
-                f"--hosts {hosts}: that is {plural(count, 'host')}, and an election needs at least {MIN_PARTICIPANTS}",
-                remedy="Give --hosts lab:3 for three throwaway hosts, or --hosts n1,n2,n3 for your own.",
+                f"--hosts {hosts}: an election needs at least {MIN_PARTICIPANTS} hosts, not {count}",
+                remedy="Use --hosts lab:3 for three local test hosts, or --hosts n1,n2,n3 for your own hosts.",
             )
 
 
@@ -259,8 +281,8 @@ def _check_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
         return
     if not mirror.lab_plan(plan).hosts.ensembles:
         raise UsageError(
-            "--scheduler: workers make labs, and this campaign runs only on your own hosts",
-            remedy="Leave out --scheduler, or add --hosts lab:5.",
+            "--scheduler: Dask workers can only run labs, but this campaign uses only your own hosts",
+            remedy="Remove --scheduler, or add --hosts lab:5.",
         )
     mirror.needed_files(plan)
     dask_workers(options.scheduler, options.quiet)
@@ -282,7 +304,7 @@ def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[st
 
     if lacking := host_check.check(plan, log):
         first, *others = lacking.values()
-        click.echo(f"onethrone: {first}; the campaign leaves out {join_with_and(list(lacking))}", err=True)
+        click.echo(f"onethrone: {first}; the campaign will skip {join_with_and(list(lacking))}", err=True)
         for why in others:
             log(why)
         plan = plans.with_hosts(plan, unsupported_faults=(*plan.hosts.unsupported_faults, *lacking))
@@ -326,7 +348,7 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
         try:
             trust.write(path, plan.to_toml(), sealed="trust" not in options.of_run)
         except OSError as error:
-            raise UsageError(f"it cannot be written: {error.strerror}", where=str(path)) from None
+            raise UsageError(f"cannot write the file: {error.strerror}", where=str(path)) from None
     return plan
 
 
@@ -337,7 +359,10 @@ def _new_plan(options: _Options) -> plans.CampaignPlan:
         options = dataclasses.replace(options, systems=systems)
         return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.of_run)
     if options.path is None and not DEFAULT.exists():
-        raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)
+        raise UsageError(
+            f"nothing to test: no --system was given, and there is no {DEFAULT} in this folder",
+            remedy=_NAME_YOUR_SYSTEM,
+        )
     trusted = trust.Trust("trust" in options.of_run)
     return plans.load(
         options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=partial(_described, options)
@@ -403,7 +428,7 @@ def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans
         run_folder.begin()
     except OSError as error:
         run_folder.discard()
-        raise UsageError(f"{run_folder.path}: cannot create the campaign there: {error.strerror}") from None
+        raise UsageError(f"{run_folder.path}: cannot write to this folder: {error.strerror}") from None
     return run_folder.path, plan
 
 
@@ -424,7 +449,7 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     log = progress.log
     run_folder = folders.reopen(folder)
     session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run), options.scheduler or "")
-    progress.announce(f"results so far are in {folders.resolve(folder) / 'report.html'}")
+    progress.announce(f"live report: {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
     with run_folder.in_progress(), progress.task(round(length_s) or None):
@@ -446,7 +471,7 @@ def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = 
         paths = {"campaign": str(folder), "folder": str(folder), "report": report}
         click.echo(json.dumps((summary or {}) | {"valid": results.verdict.valid, "summary": text, **paths}))
     else:
-        with warn_on_error(f"{folder}: the failures cannot be described"):
+        with warn_on_error(f"{folder}: cannot describe the failures"):
             text = terminal.result(results, verbose=current().verbose)
         click.echo(text)
     return results.verdict.exit_code
@@ -461,7 +486,8 @@ def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
     except (UsageError, HarnessError, OSError) as error:
         click.echo(f"onethrone: {error}", err=True)
         click.echo(
-            "onethrone: the campaign continues and retries these hosts; runs that fail make it unknown", err=True
+            "onethrone: the campaign will keep retrying these hosts. If runs cannot finish, it will be inconclusive",
+            err=True,
         )
 
 
@@ -474,7 +500,7 @@ def _summary(folder: Path) -> dict[str, Any]:
     except (OSError, *JSON_ERRORS, KeyError, TypeError):
         written = False
     if not written:  # what is there was written while the campaign ran
-        print(f"onethrone: {folder}: the report could not be written; see .report/log there", file=sys.stderr)
+        print(f"onethrone: {folder}: could not write the report; see .report/log in that folder", file=sys.stderr)
     return result
 
 
@@ -494,12 +520,12 @@ def _init(options: _Options) -> int:
         with os.fdopen(fd, "w", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError:
-        raise UsageError(f"{path}: there is a file already", remedy="Choose another name for the plan.") from None
+        raise UsageError(f"{path}: the file already exists", remedy="Choose another name for the plan.") from None
     except OSError as error:
-        raise UsageError(f"{path}: no plan can be written there: {error.strerror}") from None
+        raise UsageError(f"{path}: cannot write the plan: {error.strerror}") from None
     lines = [f"Wrote {path}. Run it with: onethrone campaign {shlex.quote(str(path))}"]
     if not options.systems:
-        lines.append("It tests Onethrone's own server. For a plan that tests yours, add --system NAME.")
+        lines.append("This plan tests Onethrone's built-in server. To write one for your system, add --system NAME.")
     click.echo(json.dumps({"plan": str(path)}) if options.as_json else "\n".join(lines))
     return 0
 
@@ -509,11 +535,11 @@ def _keep_beside(system: str, plan: Path) -> str:
     copy = plan.parent / Path(system).name
     for path in (plan, copy):
         if os.path.lexists(path) or copy == plan:
-            raise UsageError(f"{path}: there is a file already", remedy="Write the plan into another folder.")
+            raise UsageError(f"{path}: the file already exists", remedy="Write the plan into another folder.")
     try:
         copy.write_bytes(Path(system).read_bytes())
     except OSError as error:
-        raise UsageError(f"{copy}: no file can be written there: {error.strerror}") from None
+        raise UsageError(f"{copy}: cannot write the file: {error.strerror}") from None
     return str(copy)
 
 
@@ -521,10 +547,13 @@ def _folder(path: Path | None, results: Path) -> Path:
     """The folder of the campaign to resume: the named one, or the latest."""
     if path is not None:
         if not (path / journal.FILE).is_file():
-            raise UsageError(f"{path}: this is not a campaign's folder: there is no {journal.FILE} in it")
+            raise UsageError(f"{path}: not a campaign folder (it has no {journal.FILE})")
         return path.resolve()
     journals = sorted(results.glob(f"*/*/{journal.FILE}"), key=lambda file: file.parent.name)
     journals = [file for file in journals if not file.parent.is_symlink()]
     if not journals:
-        raise UsageError(f"{results}: there is no campaign to resume", remedy="Name its folder, or its --results.")
+        raise UsageError(
+            f"{results}: there is no campaign to resume",
+            remedy="Pass the campaign's folder, or the --results folder that it used.",
+        )
     return journals[-1].parent.resolve()

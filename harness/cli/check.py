@@ -43,15 +43,23 @@ VIOLATIONS_SHOWN = 10
 @click.argument("path", type=RunPath(or_campaign=True))
 @flag("guarantees")
 @TRUST
-@click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
+@click.option("--json", "as_json", is_flag=True, help="Print the full result as one JSON object.")
 @VERBOSE
 @ci_options.given
 def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
-    """Judge a run's history again. PATH is a run's folder or a history.jsonl.
+    """Check a saved run again, and print its verdict. This starts no cluster.
 
-    Exits with 0 if every promise held, 1 if one was broken, and 2 if the history does not show enough to tell.
+    \b
+    Examples:
+      # Show the last run's verdict in full detail
+      onethrone check -v results/latest
+      # Also check a guarantee that you wrote
+      onethrone check results/latest --guarantee checks.py:no_lost_puts
 
-    Given a campaign's folder, it prints the campaign's verdict, from the verdicts that its runs got at the time.
+    PATH is a run's folder or a history.jsonl file. For a campaign's folder, this prints the campaign's verdict without
+    checking its runs again.
+
+    Exits with 0 if the run passed, 1 if it violated a guarantee, and 2 if it was inconclusive.
     """
     if is_campaign(path):
         from onethrone.harness.campaign.analysis import results
@@ -59,7 +67,9 @@ def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: boo
         from onethrone.harness.cli.campaign import print_results
 
         if guarantees:
-            raise UsageError("a campaign is not checked again", where="--guarantee", remedy="Give one of its runs.")
+            raise UsageError(
+                "this option works only on a single run", where="--guarantee", remedy="Pass one of the campaign's runs."
+            )
         code = print_results(resolve(path), as_json)
         if ci:
             campaign = results.read(resolve(path))
@@ -76,7 +86,7 @@ def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: boo
             ci.write_error(message)
         sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
-    with warn_on_error(f"{path}: the verdict's details cannot be shown"):
+    with warn_on_error(f"{path}: cannot show the details of the verdict"):
         text = _with_details(path, verdict, as_json)
     click.echo(text, nl=False)
     if ci:
@@ -145,20 +155,20 @@ def render(verdict: Verdict, explain: Callable[[Violation], Explanation] | None 
     for guarantee in dict.fromkeys(violation.guarantee for violation in verdict.worst_first):
         lines += ["", *_violations(results[guarantee], explain)]
     for title, cases in {
-        "Overlaps that no lease can prevent": verdict.limits,
-        "Waits that missed only the bound of the divided timeouts": verdict.fast_misses,
-        "Consequences of data faults": verdict.fault_impact,
-        "Outages under wrong names": verdict.dns_outages,
+        "Leader overlaps that no lease can prevent": verdict.limits,
+        "Waits that missed only the deadline for shortened timeouts": verdict.fast_misses,
+        "Impact of data faults": verdict.fault_impact,
+        "Outages during DNS faults": verdict.dns_outages,
     }.items():
         lines += ["", *_set_aside(title, cases)] if cases else []
     if verdict.reasons:
-        lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
+        lines += ["", "Inconclusive because:"] + [f"  - {reason}" for reason in verdict.reasons]
     if reasons := verdict.untestable.reasons:
-        lines += ["", "Not tested, and why:"] + [f"  - {reason}" for reason in reasons]
+        lines += ["", "Not tested:"] + [f"  - {reason}" for reason in reasons]
     if verdict.reported_errors:
         lines += [
             "",
-            "Reported by the servers themselves, and not judged:",
+            "Errors that the servers logged (these do not affect the verdict):",
             *map(_reported_error, verdict.reported_errors),
         ]
     if verdict.notes:
@@ -168,7 +178,7 @@ def render(verdict: Verdict, explain: Callable[[Violation], Explanation] | None 
 
 
 def _set_aside(title: str, cases: list[Violation]) -> list[str]:
-    lines = [f"{title}, which are not violations:"]
+    lines = [f"{title} (not counted as violations):"]
     lines += [f"  {case.time / 1e9:.3f} s  {case.message}" for case in cases[:VIOLATIONS_SHOWN]]
     return lines + ([f"  ... and {len(cases) - VIOLATIONS_SHOWN} more"] if len(cases) > VIOLATIONS_SHOWN else [])
 
@@ -186,7 +196,7 @@ def _stats(result: Result) -> str:
 
 
 def _violations(result: Result, explain: Callable[[Violation], Explanation] | None) -> list[str]:
-    lines = [f"{result.name}: broken {plural(result.violation_count, 'time')}"]
+    lines = [f"{result.name}: violated {plural(result.violation_count, 'time')}"]
     for position, violation in enumerate(worst_first([result])[:VIOLATIONS_SHOWN]):
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
         ops, servers = ", ".join(map(str, violation.ops)), ", ".join(violation.servers)

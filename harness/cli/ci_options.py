@@ -19,13 +19,13 @@ _JUNIT = click.option(
     "--junit",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="Write the result to this file as JUnit XML, for the test reports of CI.",
+    help="Write the result to this file as JUnit XML, for CI test reports.",
 )
 _SUMMARY = click.option(
     "--summary",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="Append a summary in Markdown to this file, such as $GITHUB_STEP_SUMMARY.",
+    help="Append a Markdown summary to this file, such as $GITHUB_STEP_SUMMARY.",
 )
 
 
@@ -54,9 +54,9 @@ def _begin(junit: Path | None, summary: Path | None, name: str) -> CiFiles:
     from onethrone.harness.report.outputs.ci_files import CiFiles  # slow to import
 
     if Path() in (junit, summary):  # an unset variable of a shell
-        raise UsageError("it names no file", where="--junit" if junit == Path() else "--summary")
+        raise UsageError("the file name is empty", where="--junit" if junit == Path() else "--summary")
     if junit == summary:
-        raise UsageError("--junit and --summary name the same file", remedy="Give each its own.")
+        raise UsageError("--junit and --summary name the same file", remedy="Use two different files.")
     ci = CiFiles(junit, summary, name)
     ci.begin()
     return ci
@@ -67,4 +67,4 @@ def _describe(error: BaseException) -> str:
         return "interrupted"
     if isinstance(error, UsageError | HarnessError | click.ClickException):
         return str(error)
-    return f"the harness failed: {describe_unexpected(error)}"
+    return f"internal error: {describe_unexpected(error)}"

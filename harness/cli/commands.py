@@ -30,31 +30,31 @@ if TYPE_CHECKING:
 
 _SECTIONS = {
     "Test your system": {
-        "run": "Run a cluster on hosts, inject faults, and judge the result.",
-        "failover": "Measure how long a cluster has no leader after a fault.",
-        "campaign": "Run tests all night, and get one report in the morning.",
+        "run": "Start a cluster, inject faults, and check the result.",
+        "failover": "Measure how long failovers take.",
+        "campaign": "Run tests for hours, and get one report.",
         "system": "Describe your own system in a TOML file, and check it.",
-        "list": "List the systems, the faults, or the planted bugs.",
+        "list": "List built-in systems, fault types, guarantees and more.",
     },
     "Look at results": {
-        "check": "Judge a run's history again.",
+        "check": "Check a saved run again.",
         "report": "Write a run's report, or export the run to another tool.",
         "serve": "Browse runs and campaigns, including those in progress.",
         "compare": "Compare two campaigns: failures, coverage, election times.",
     },
     "Reproduce a failure": {
-        "import": "Read the logs of an incident, and guess its faults.",
-        "shrink": "Find the smallest schedule of faults that still fails.",
+        "import": "Analyze the logs of a real incident, and guess its faults.",
+        "shrink": "Reduce a failed run to the fewest faults that still fail.",
         "bisect": "Find the release that fixed or introduced a bug.",
-        "pack": "Pack a run into one file, to send it to a colleague.",
+        "pack": "Pack a run into one file that you can share.",
     },
     "Hosts and your shell": {
-        "hosts": "Check hosts, or create throwaway hosts that outlive a run.",
+        "hosts": "Check your hosts, or create reusable test hosts.",
         "heal": "Undo everything that runs did to your hosts.",
         "completion": "Set up tab completion in your shell.",
     },
-    "Only for Onethrone's own election server": {
-        "simulate": "Run it in a deterministic simulator, over many seeds.",
+    "Only for Onethrone's built-in test server": {
+        "simulate": "Run the server in a deterministic simulator.",
         "replay": "Replay each server's recorded inputs, and compare the outputs.",
     },
 }
@@ -98,7 +98,7 @@ class _Commands(click.Group):
                 return super().invoke(ctx)
         except BrokenPipeError as error:
             # click takes any broken pipe for a reader that went away, and says nothing.  `OutputLost` is such a reader.
-            raise HarnessError(f"a pipe to a process of ours broke, so it died or could not start: {error}") from error
+            raise HarnessError(f"a child process died or failed to start: {error}") from error
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Our own commands come from the table: to complete a name, none of them is imported."""
@@ -117,11 +117,11 @@ class _Commands(click.Group):
                 formatter.write_dl([(name.ljust(width), summary) for name, summary in section.items()])
 
 
-_METAVARS = {"integer range": "N", "integer": "N", "float range": "SECONDS", "float": "SECONDS", "text": "NAME"}
+_METAVARS = {"integer": "N", "number": "N", "text": "NAME"}
 
 
 def _name_values(command: click.Command) -> None:
-    """Give options without a metavar a short one: `--seed N`, not INTEGER RANGE."""
+    """Give options without a metavar a short one: `--seed N`, not INTEGER."""
     for param in command.params:
         if isinstance(param, click.Option) and param.metavar is None and not param.is_flag:
             param.metavar = _METAVARS.get(param.type.name)
@@ -159,10 +159,15 @@ def onethrone() -> None:
     """Inject faults into a cluster, and check that its leader election is safe and recovers in time.
 
     \b
-      onethrone run --system compose.yaml           test your Compose file
-      onethrone run --system etcd --hosts lab:3     test a system by its name
-      onethrone serve                               browse the results
-      onethrone COMMAND --help                      the options of a command
+    Examples:
+      # Test etcd on a lab: three local test hosts made of Linux namespaces
+      onethrone run --system etcd --hosts lab:3
+      # Test the cluster in your Compose file
+      onethrone run --system compose.yaml
+      # Browse the results
+      onethrone serve
+      # Show the options of a command
+      onethrone COMMAND --help
     """
 
 
@@ -186,7 +191,7 @@ def _exit_code(arguments: list[str] | None) -> int:
 def _report_error(error: BaseException, as_json: bool) -> int:
     """Say why a command ended without a result, and give its exit code."""
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
-        error = UsageError("the name is too long for a file", where=str(error.filename))
+        error = UsageError("the file name is too long", where=str(error.filename))
     code, text = _exit_code_and_message(error)
     folder = folder_of_error(error)
     with contextlib.suppress(OutputLost):  # the exit code is then all that is left to say it
@@ -195,7 +200,7 @@ def _report_error(error: BaseException, as_json: bool) -> int:
         elif text:
             print(f"onethrone: {text}", file=sys.stderr, flush=True)
         if folder and text:
-            print(f"onethrone: its files so far are in {folder}", file=sys.stderr, flush=True)
+            print(f"onethrone: partial results are in {folder}", file=sys.stderr, flush=True)
         if as_json and text and (folder or isinstance(error, UsageError | HarnessError | click.ClickException)):
             fields: dict[str, object] = {"error": text} | ({"folder": str(folder)} if folder else {})
             by_hosts = {exit_codes.HOSTS_FAILED: True} if isinstance(error, HostError | UnusableHosts) else {}
@@ -219,7 +224,7 @@ def _exit_code_and_message(error: BaseException) -> tuple[int, str]:
     if isinstance(error, KeyboardInterrupt | click.Abort):
         return HARNESS_FAILED, "interrupted"
     where = "".join(traceback.format_exception(error)) if os.environ.get("ONETHRONE_DEBUG") else _HOW_TO_SEE_WHERE
-    return HARNESS_FAILED, f"the harness failed: {describe_unexpected(error)}\n{where}"
+    return HARNESS_FAILED, f"internal error: {describe_unexpected(error)}\n{where}"
 
 
-_HOW_TO_SEE_WHERE = "onethrone: ONETHRONE_DEBUG=1 shows where"
+_HOW_TO_SEE_WHERE = "onethrone: set ONETHRONE_DEBUG=1 to see the traceback"

@@ -14,10 +14,11 @@ from onethrone.harness.common import exit_codes, progress, provenance
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
 
-_NAME_BOTH = "Name two campaigns: onethrone compare BEFORE AFTER."
+_NAME_BOTH = "Pass two campaign folders: onethrone compare BEFORE AFTER."
 _FOR_RUNS = (
-    "Two single runs differ mostly by chance. To compare systems or settings, use `onethrone failover --system A,B`.\n"
-    "  To compare releases under the faults of a run, use `onethrone bisect RUN --versions A,B`."
+    "Differences between single runs are mostly random. To compare systems or settings, use "
+    "`onethrone failover --system A,B`.\n"
+    "  To repeat one run's faults on several releases, use `onethrone bisect RUN --versions A,B`."
 )
 
 
@@ -27,21 +28,25 @@ _FOR_RUNS = (
     "--out",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="FOLDER",
-    help="Write the page into this folder. Default: below compared/ in AFTER.",
+    help="Write the HTML report to this folder. Default: a subfolder of AFTER/compared.",
 )
-@flag("results", help="Look for the latest campaign in this folder. Default: results.")
+@flag("results", help="Look for the latest campaign in this folder.")
 @click.option("--json", "as_json", is_flag=True, help="Print the comparison as one JSON object.")
 @VERBOSE
 def compare(folders: tuple[Path, ...], results: Path, out: Path | None, as_json: bool) -> int:
-    """Compare two campaigns, system by system: failures, coverage, and times without a leader.
+    """Compare the failures, coverage and failover times of two campaigns, system by system.
 
     \b
-      onethrone compare                  the last two campaigns of the same system
-      onethrone compare AFTER            that one, and the one before it
+    Examples:
+      # Compare the last two campaigns of the same system
+      onethrone compare
+      # Compare a campaign with the one before it
+      onethrone compare AFTER
+      # Compare any two campaigns
       onethrone compare BEFORE AFTER
 
-    Writes a page, and prints its path. Exits with 1 if elections got slower or there is a significant new failure,
-    2 if the later campaign covered too little to tell, and 0 if nothing got worse.
+    Writes an HTML report and prints its path. Exits with 0 if nothing got worse, 1 if elections got slower or there is
+    a significant new failure, and 2 if the later campaign tested too little to tell.
     """
     from onethrone.harness.campaign.outputs import compare as comparing
     from onethrone.harness.campaign.outputs import compare_report
@@ -49,7 +54,7 @@ def compare(folders: tuple[Path, ...], results: Path, out: Path | None, as_json:
     before, after = _campaigns(folders, results)
     comparison = comparing.compare(before, after)
     page = ""
-    with warn_on_error("the page cannot be written; choose another folder with --out"):
+    with warn_on_error("cannot write the report; choose another folder with --out"):
         page = str(compare_report.write(comparison, out or compare_report.default_folder(before, after)))
     if as_json:
         click.echo(msgspec.json.encode(msgspec.to_builtins(comparison) | {"report": page or None}).decode())
@@ -64,17 +69,17 @@ def _campaigns(folders: tuple[Path, ...], results: Path) -> tuple[Path, Path]:
     from onethrone.harness.campaign.analysis import previous
 
     if len(folders) > 2:
-        raise UsageError(f"{len(folders)} folders are given", remedy=_NAME_BOTH)
+        raise UsageError(f"expected at most 2 folders, got {len(folders)}", remedy=_NAME_BOTH)
     for folder in folders:
         if not (folder / journal.FILE).is_file():
-            message = f"this is not a campaign's folder: there is no {journal.FILE} in it"
+            message = f"not a campaign folder (it has no {journal.FILE})"
             raise UsageError(message, where=str(folder), remedy=_FOR_RUNS if provenance.is_run(folder) else "")
     if len(folders) == 2:
         return folders[0], folders[1]
     later = previous.read(folders[0]) if folders else previous.latest(results)
     if later is None:
-        raise UsageError("no campaign has finished here", where=str(results), remedy=_NAME_BOTH)
+        raise UsageError("found no finished campaign", where=str(results), remedy=_NAME_BOTH)
     if (earlier := previous.predecessor(later)) is None:
-        problem = "no earlier campaign of the same system has finished"
+        problem = "found no earlier finished campaign of the same system"
         raise UsageError(problem, where=str(later.folder), remedy=_NAME_BOTH)
     return earlier.folder, later.folder

@@ -29,18 +29,23 @@ Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]
 
 @click.command()
 @click.argument("shell", type=click.Choice(["bash", "fish", "zsh"]))
-@click.option("--install", is_flag=True, help="Write the script where the shell looks for it, and print its path.")
+@click.option(
+    "--install", is_flag=True, help="Install the script in the shell's completion folder, and print its path."
+)
 @click.pass_context
 def completion(ctx: click.Context, shell: str, install: bool) -> None:
-    """Print the script that lets SHELL complete commands, options and values.
+    """Print the tab completion script for your shell.
 
     \b
-      source <(onethrone completion bash)     in this bash, or in ~/.bashrc
-      source <(onethrone completion zsh)      in ~/.zshrc, after compinit
-      onethrone completion fish | source      in this fish
-      onethrone completion bash --install     for every bash from now on
-
-    For bash, --install needs the package bash-completion.
+    Examples:
+      # Enable completion in bash (also works in ~/.bashrc)
+      source <(onethrone completion bash)
+      # Enable it in zsh (in ~/.zshrc, put this after compinit)
+      source <(onethrone completion zsh)
+      # Enable it in fish
+      onethrone completion fish | source
+      # Install it permanently (bash needs the bash-completion package)
+      onethrone completion bash --install
     """
     completer_class = get_completion_class(shell)
     assert completer_class is not None
@@ -58,12 +63,10 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text + "\n", encoding="utf-8")
     except OSError as error:
-        raise UsageError(f"cannot be written: {error.strerror}", where=str(path)) from None
+        raise UsageError(f"cannot write the file: {error.strerror}", where=str(path)) from None
     click.echo(path)
     if shell == "zsh":
-        click.echo(
-            "zsh finds it with these lines in ~/.zshrc:  fpath=(~/.zfunc $fpath); autoload -Uz compinit; compinit"
-        )
+        click.echo("To load it, add this line to ~/.zshrc:  fpath=(~/.zfunc $fpath); autoload -Uz compinit; compinit")
 
 
 # ---- values ----------------------------------------------------------------------------------------------------------

@@ -12,12 +12,14 @@ import click
 import msgspec
 
 from onethrone.harness import Option, UsageError
+from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
     VERBOSE,
     Duration,
+    WholeNumber,
     flags,
     jobs_option,
     with_system,
@@ -28,7 +30,7 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, run_length, system_option
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.hosts import HostsPlan, on_hosts
-from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, system_of, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
@@ -59,23 +61,26 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
 """Options that cannot change when a measurement is resumed, like --faults."""
 
 
-@click.command()
+@click.command(
+    cls=GroupedCommand,
+    headings={"Measurement": ["--faults", "--rounds", "--tolerance", "--baseline", "--jobs", "--resume"]},
+)
 @click.argument("folder", metavar="[FOLDER]", required=False, type=click.Path(path_type=Path))
 @flags(
     *candidate_options.KEYWORDS,
-    system="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml. "
-    "Default: onethrone.",
+    system="The systems to measure, separated by commas. Examples: etcd, nats@2.12.3 (a release), "
+    "etcd/election_ms=500 (a changed setting), ./thing.toml. Default: onethrone (the built-in test server).",
 )
 @click.option(
     "--faults",
     metavar="A,B",
-    help=f"Hit the leader with these kinds of fault, or shapes of partition. Default: {FAULTS}, or with a lease "
-    f"{LEASE_FAULTS}. With --tolerance: kill, and every fault that has a size. "
+    help=f"The fault types or partition shapes to inject on the leader. Default: {FAULTS}. For lock tests: "
+    f"{LEASE_FAULTS}. With --tolerance: kill, plus every fault whose severity can be varied. "
     "replace-member measures both replace-follower and replace-leader.",
 )
 @click.option(
     "--rounds",
-    type=click.IntRange(1, ROUNDS_MAX),
+    type=WholeNumber(1, ROUNDS_MAX),
     help=f"Repeat each fault this many times. Default: {ROUNDS}, or {TOLERANCE_ROUNDS} with --tolerance.",
 )
 @click.option(
@@ -83,26 +88,29 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
     "budget_s",
     metavar="10m",
     type=Duration(least_s=BUDGET_MIN_S),
-    help="Also find how long a pause or a round trip, how much loss, and how slow a sync or a store each system takes "
-    "before its leader changes, and before writes stop. Spend at most this long on each system.",
+    help="Also find out how much each system tolerates before its leader changes or writes stop: pauses, latency, "
+    "packet loss, slow disk syncs and a slow lock service. Spend at most this long per system.",
 )
-@jobs_option("Measure up to N systems side by side, which may lengthen their times. Default: 1.")
+@jobs_option("Measure up to N systems in parallel. This can inflate the measured times. Default: 1.")
 @flags(
     "ssh_config",
     "ssh",
     "start_timeout_s",
     *SAFETY,
-    hosts="Create N throwaway hosts, or use existing hosts. Default: lab:3, or a store and three candidates.",
+    hosts=f"{HOSTS_HELP} Default: lab:3 (for a lock test, the lock service and three candidates).",
 )
 @click.option(
     "--baseline",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="Compare with this failover.json. Exit with 1 if something got worse, with 2 if there are too few rounds.",
+    help="Compare with an earlier measurement (its folder or failover.json). Exit with 1 if something got worse, "
+    "or 2 if there are too few rounds to tell.",
 )
 @click.option("--resume", is_flag=True, help="Continue the measurement in FOLDER. Default: the latest one.")
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print failover.json and its folder.")
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print the result as JSON: the contents of failover.json, plus its folder."
+)
 @QUIET
 @VERBOSE
 def failover(
@@ -118,18 +126,23 @@ def failover(
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Measure how long a cluster has no leader, and accepts no writes, after a fault on its leader.
-
-    With a lease, measure how long another candidate needs to take over, and how long the two overlap.
+    """Measure failover time: how long a cluster has no leader, and accepts no writes, after its leader fails.
 
     \b
-      onethrone failover --hosts lab:3 --system onethrone,zookeeper,etcd
-      onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500
+    Examples:
+      # Compare two systems, each on three local test hosts
+      onethrone failover --system zookeeper,etcd
+      # Compare two election timeouts, and how much disruption each tolerates
       onethrone failover --system etcd,etcd/election_ms=500 --tolerance 10m
-      onethrone failover --system etcd --faults replace-member
-      onethrone failover --hosts lab:3 --baseline results/failover/latest
+      # Check for a regression since the last measurement
+      onethrone failover --system etcd --baseline results/failover/latest
+      # Measure your own program, which holds a lock in etcd
       onethrone failover --store etcd --candidate ./my-operator
-      onethrone failover --resume             after a kill, a reboot, or Ctrl-C
+      # Continue after Ctrl-C, a crash or a reboot
+      onethrone failover --resume
+
+    For a program that holds a lock, this measures how long another copy takes to become leader, and how long the old
+    and the new leader overlap.
     """
     from onethrone.harness.experiments.failover.measurement import Measurement, check
     from onethrone.harness.series.runner import resumable
@@ -138,7 +151,7 @@ def failover(
     given = str(options.get("system", ""))
     given = ",".join(dict.fromkeys(map(str, system_option.ensembles(given)))) if given else ""
     if folder is not None and not resume:
-        raise UsageError(f"{folder}: a folder is given without --resume")
+        raise UsageError(f"{folder}: a folder can only be passed together with --resume")
     _refuse_unknown_faults(faults or "", budget_s)
     options = with_system(options | {"system": given} if given else options, boots=not resume)
     if resume:
@@ -184,11 +197,13 @@ def _resumed(
     from onethrone.harness.experiments.failover.measurement import load_failover_plan
 
     if conflicts := [name for name in _FIXED_OPTIONS if name in options] + ["faults"] * (faults is not None):
-        raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
+        raise UsageError(f"{Option(conflicts[0])} cannot be changed with --resume; remove the option")
     path = _latest(folder, results)
     plan = load_failover_plan(path, rounds, trust_of(options))
     if budget_s and not plan.sized_faults:
-        raise UsageError("this measurement began without --tolerance", remedy="Leave it out, or start a new one.")
+        raise UsageError(
+            "this measurement was started without --tolerance", remedy="Remove the option, or start a new measurement."
+        )
     return path, plan._replace(budget_s=budget_s or plan.budget_s)
 
 
@@ -265,7 +280,7 @@ def _with_search(plan: FailoverPlan, budget_s: float, default_faults: bool) -> F
     timed = tuple(name for name in names if name not in SIZED)
     if timed == names:
         remedy = f"Add one of these: {', '.join(SIZED)}."
-        raise UsageError("--tolerance needs a fault that has a size", where="--faults", remedy=remedy)
+        raise UsageError("--tolerance needs a fault whose severity can be varied", where="--faults", remedy=remedy)
     sized = tuple(name for name in names if name in SIZED)
     return plan._replace(faults=timed or ("kill",), sized_faults=sized, budget_s=budget_s)
 
@@ -278,7 +293,7 @@ def _with_copies(plan: FailoverPlan, folder: folders.RunFolder) -> FailoverPlan:
         try:
             copy = own_copy(run.system, run.system_settings, folder.path / "plans" / str(number))
         except OSError as error:
-            raise UsageError(f"{folder.path}: {run.system} cannot be copied there: {error.strerror}") from None
+            raise UsageError(f"{folder.path}: cannot copy {run.system} into this folder: {error.strerror}") from None
         settings = registry.convert_settings(run.system_settings, copy) if copy != run.system else run.system_settings
         systems.append(measured._replace(plan=run.replace(system=copy, system_settings=settings)))
     return plan._replace(systems=tuple(systems))
@@ -288,7 +303,7 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
     """The plan of one ensemble.  A system with many groups has one, unless its settings say otherwise."""
     if ensemble.default is None:  # `election_ms=500` reads as a host and its system
         raise UsageError(
-            f"{str(ensemble)!r} names no system for the other hosts: begin with one, as in etcd/election_ms=500 or "
+            f"{str(ensemble)!r} must start with the name of a system, as in etcd/election_ms=500 or "
             "zookeeper,n3=onethrone",
             where=system_option.OPTION,
         )
@@ -306,5 +321,5 @@ def _latest(folder: Path | None, results: Path) -> Path:
 
     path = folder or results / NAME / "latest"
     if not (path / FILE).is_file():
-        raise UsageError(f"{path}: there is no measurement to resume: it has no {FILE}")
+        raise UsageError(f"{path}: there is no measurement to resume ({FILE} is missing)")
     return path.resolve()

@@ -17,19 +17,21 @@ from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
 
 _MESSAGES = {
-    "gone": "{name} is undone and removed",
-    "live": "the run {name} is active here",
-    "needed": "{name} stays: {why}, so a run may begin or end there; --force removes it",
-    "stuck": "{name} cannot be undone: {why}",
+    "gone": "cleaned up {name}",
+    "live": "the run {name} is still active",
+    "needed": "kept {name}: {why}, so a run may be starting or ending; use --force to remove it",
+    "stuck": "cannot clean up {name}: {why}",
 }
 
 
 @click.command()
-@click.option("--hosts", "hosts_option", metavar="A,B,C", help="The hosts. Default: every host in the -F config.")
+@click.option(
+    "--hosts", "hosts_option", metavar="A,B,C", help="The hosts to clean up. Default: every host in the -F config file."
+)
 @SSH_CONFIG
 @SSH
 @click.option("--force", is_flag=True, help="Also stop active runs.")
-@click.option("--directory", default=STATE_DIRECTORY, help="The folder on each host that holds the runs' folders.")
+@click.option("--directory", default=STATE_DIRECTORY, help="The folder on each host in which runs keep their files.")
 @JSON
 def heal(
     hosts_option: str | None,
@@ -39,21 +41,27 @@ def heal(
     directory: str,
     as_json: bool,
 ) -> int:
-    """Undo everything that runs did to your hosts: faults, servers, files, programs.
-
-    Without --force, active runs are listed and left alone, and the exit code is 254. It is 255 if something
-    cannot be undone.
+    """Clean up your hosts: undo all faults, and remove the servers, files and programs that runs left behind.
 
     \b
+    Examples:
+      # Clean up three hosts
       onethrone heal --hosts n1,n2,n3
+      # Clean up every host in an SSH config, and stop any active runs
       onethrone heal -F ssh_config --force
+
+    Without --force, active runs are listed but left alone, and the exit code is 254. If something cannot be cleaned
+    up, the exit code is 255.
     """
     from onethrone.harness.hosts.leftovers import clean
     from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
     spec = hosts_from_options(hosts_option, ssh_config)
     if spec.provisioned:
-        raise UsageError(f"{spec.text}: throwaway hosts are removed with their run", remedy="Name hosts that exist.")
+        raise UsageError(
+            f"{spec.text}: temporary hosts are removed when their run ends",
+            remedy="Pass existing hosts, as in --hosts n1,n2,n3.",
+        )
 
     def undo(name: str) -> Mapping[str, Mapping[str, str]]:
         try:
@@ -72,12 +80,12 @@ def heal(
             for state, names in states.items()
             for name, why in names.items()
         ]
-        lines += [f"{host}: nothing was left" for host, states in outcomes.items() if not any(states.values())]
+        lines += [f"{host}: nothing to clean up" for host, states in outcomes.items() if not any(states.values())]
         click.echo("\n".join(lines))
     if any(states.get("stuck") for states in outcomes.values()):
         return exit_codes.HARNESS_FAILED
     if any(states.get("live") for states in outcomes.values()):
-        click.echo("onethrone: the hosts of an active run were left alone; --force stops it", err=True)
+        click.echo("onethrone: hosts with an active run were left alone; use --force to stop the run", err=True)
         return exit_codes.WRONG_INPUT
     return exit_codes.PASSED
 
@@ -90,4 +98,6 @@ def hosts_from_options(hosts_option: str | None, ssh_config: Path | None) -> Hos
         return registry.parse(hosts_option, ssh_config)
     if ssh_config and (names := host_names(ssh_config)):
         return registry.existing(names, ssh_config)
-    raise UsageError("no host is named", remedy="Give --hosts n1,n2,n3, or -F with a config that names hosts.")
+    raise UsageError(
+        "no hosts were given", remedy="Pass --hosts n1,n2,n3, or -F with an SSH config that lists the hosts."
+    )

@@ -23,29 +23,40 @@ from onethrone.harness.hosts.provision.interface import Hosts, Provisioner, Runn
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan.options import Options
 
-DIRECTORY = click.option("--dir", "directory", type=click.Path(path_type=Path), help="The folder of the hosts' files.")
+DIRECTORY = click.option(
+    "--dir", "directory", type=click.Path(path_type=Path), help="The folder that was passed to `onethrone hosts up`."
+)
 
 
 @click.group()
 def hosts() -> None:
-    """Check what hosts can do, or create and remove throwaway hosts that outlive a run.
+    """Check which faults your hosts support, or manage test hosts that stay up between runs.
 
     \b
+    Examples:
+      # Check every host in an SSH config
       onethrone hosts check -F ssh_config
+      # Create a lab: five local test hosts made of Linux namespaces
       onethrone hosts up --hosts lab:5 --dir lab
+      # Use it for a run, then remove it
       onethrone run -F lab/ssh_config --hosts n1,n2,n3,n4,n5
       onethrone hosts down --dir lab
     """
 
 
-@hosts.command(short_help="Check each host, from SSH to its kernel.")
-@click.option("--hosts", "hosts_option", metavar="lab:N|A,B,C", help="The hosts. Default: every host in the -F config.")
+@hosts.command(short_help="Check that hosts are usable, and which faults they support.")
+@click.option(
+    "--hosts",
+    "hosts_option",
+    metavar="lab:N|A,B,C",
+    help="The hosts to check. Default: every host in the -F config file.",
+)
 @SSH_CONFIG
 @click.option(
     "--plan",
     "plan_path",
     type=click.Path(path_type=Path),
-    help="Check the hosts of a run's plan, for its system. Default: the ports of our own server.",
+    help="Check the hosts in this plan, on the ports of its system. Default: the built-in server's ports.",
 )
 @SSH
 @TRUST
@@ -59,15 +70,20 @@ def check(
     trusted: bool,
     as_json: bool,
 ) -> int:
-    """Check each host, from SSH to what its kernel can do, and that all hosts reach each other.
-
-    Exits with 254 if a host is unusable, or cannot reach another one on the ports that the system uses.
+    """Check that each host is usable over SSH, which faults it supports, and that the hosts can reach each other.
 
     \b
+    Examples:
+      # Check every host in an SSH config
       onethrone hosts check -F ssh_config
+      # Check three existing hosts
       onethrone hosts check --hosts n1,n2,n3
+      # Check a lab: three local test hosts made of Linux namespaces
       onethrone hosts check --hosts lab:3
+      # Check the hosts and ports that a plan uses
       onethrone hosts check --plan nightly.toml
+
+    Exits with 254 if a host is unusable, or cannot reach another host on the system's ports.
     """
     from onethrone.harness.common import toml
     from onethrone.harness.hosts.check import render
@@ -102,12 +118,24 @@ def check(
     return exit_codes.PASSED if usable else exit_codes.WRONG_INPUT
 
 
-@hosts.command()
-@click.option("--hosts", "hosts_option", metavar="lab:N", default="lab:5", help="The kind and the number of hosts.")
-@click.option("--dir", "directory", type=click.Path(path_type=Path), required=True, help="The folder for their files.")
+@hosts.command(short_help="Create test hosts that stay up between runs.")
+@click.option("--hosts", "hosts_option", metavar="lab:N", default="lab:5", help="The type and number of hosts.")
+@click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path),
+    required=True,
+    help="The folder for the hosts' files and SSH config.",
+)
 @JSON
 def up(hosts_option: str, directory: Path, as_json: bool) -> None:
-    """Create hosts that stay up until `onethrone hosts down`."""
+    """Create test hosts that stay up until you run `onethrone hosts down`.
+
+    \b
+    Example:
+      # Create a lab: three local test hosts made of Linux namespaces
+      onethrone hosts up --hosts lab:3 --dir lab
+    """
     created = registry.up(registry.parse(hosts_option), directory, persistent=True, log=_log)
     if as_json:
         click.echo(json.dumps(_facts(created) | {"ephemeral": False}))
@@ -122,20 +150,25 @@ def up(hosts_option: str, directory: Path, as_json: bool) -> None:
 @DIRECTORY
 @JSON
 def down(directory: Path | None, as_json: bool) -> None:
-    """Remove hosts that were created on this machine.
+    """Remove test hosts that were created on this machine.
 
-    Without --dir, remove the set of hosts that is up and idle, if there is only one.
+    \b
+    Example:
+      # Remove the hosts that were created with --dir lab
+      onethrone hosts down --dir lab
+
+    You can omit --dir if exactly one set of hosts is up and not in use.
     """
     path = _only_idle().directory if directory is None else directory.resolve()
     if not any(provisioner.down(path) for provisioner in _provisioners()):
         raise _no_hosts_in(path)
-    click.echo(json.dumps({"ended": str(path)}) if as_json else f"the hosts in {path} are gone")
+    click.echo(json.dumps({"ended": str(path)}) if as_json else f"removed the hosts in {path}")
 
 
 @hosts.command(name="list")
 @JSON
 def list_(as_json: bool) -> None:
-    """List the hosts that are up on this machine, and who uses them."""
+    """List the test hosts on this machine, and who is using them."""
     groups = _running()
     if as_json:
         facts = [_facts(group.hosts) | {"ephemeral": group.owner_pid != 0, "users": group.users} for group in groups]
@@ -154,7 +187,15 @@ def list_(as_json: bool) -> None:
 @click.argument("argv", metavar="[COMMAND]...", nargs=-1)
 @DIRECTORY
 def shell(host: str, argv: tuple[str, ...], directory: Path | None) -> None:
-    """Open a shell on a throwaway HOST, or run COMMAND there."""
+    """Open a shell on a test host, or run COMMAND there.
+
+    \b
+    Examples:
+      # Open a shell on n1
+      onethrone hosts shell n1
+      # Show the network addresses of n2
+      onethrone hosts shell n2 ip address
+    """
     groups = [group for group in _running() if directory is None or group.directory == directory.resolve()]
     if directory is not None and not groups:
         raise _no_hosts_in(directory.resolve())
@@ -164,7 +205,7 @@ def shell(host: str, argv: tuple[str, ...], directory: Path | None) -> None:
         raise UsageError(f"there is no host {host!r}", where=str(group.directory), remedy=f"The hosts are: {names}")
     ssh = shutil.which("ssh")
     if ssh is None:
-        raise UsageError("there is no `ssh` on this machine", remedy="Install it: apt-get install openssh-client")
+        raise UsageError("`ssh` is not installed on this machine", remedy="Install it: apt-get install openssh-client")
     os.execv(ssh, [ssh, "-F", str(group.hosts.ssh_config), host, *argv])
 
 
@@ -188,16 +229,20 @@ def _running() -> list[RunningHosts]:
 
 
 def _no_hosts_in(path: Path) -> UsageError:
-    return UsageError("no hosts are up here", where=str(path), remedy="`onethrone hosts list` shows what is up.")
+    return UsageError(
+        "no hosts are up in this folder",
+        where=str(path),
+        remedy="Run `onethrone hosts list` to see which hosts are up.",
+    )
 
 
 def _only(groups: Sequence[RunningHosts]) -> RunningHosts:
     """Raises UsageError if there is none, or more than one."""
     if not groups:
-        raise UsageError("no hosts are up", remedy="`onethrone hosts up` creates some.")
+        raise UsageError("no hosts are up", remedy="Create some with `onethrone hosts up`.")
     if len(groups) > 1:
         folders = ", ".join(str(group.directory) for group in groups)
-        raise UsageError(f"hosts are up in {len(groups)} folders", remedy=f"Choose with --dir: {folders}")
+        raise UsageError(f"hosts are up in {len(groups)} folders", remedy=f"Choose one with --dir: {folders}")
     return groups[0]
 
 

@@ -15,24 +15,33 @@ from onethrone.harness.hosts.provision.images import Image, Recipe, built
 def images() -> None:
     """Build, list and remove the Debian images for containers and virtual machines.
 
-    A run builds the image that it needs, if it is not there.
-
     \b
+    Examples:
+      # Build the container image for Debian trixie, and use it in a run
       onethrone hosts images build trixie
-      onethrone hosts images build bookworm+zookeeper   with one more package
-      onethrone hosts images build --vm                 for --hosts vms:3
       onethrone run --hosts containers:5@trixie
+      # Build an image with an extra Debian package
+      onethrone hosts images build bookworm+zookeeper
+      # Build the image for --hosts vms:3
+      onethrone hosts images build --vm
+
+    A run builds its image automatically if it is missing.
     """
 
 
 @images.command()
 @click.argument("recipe", default="", metavar="[RELEASE+PACKAGE]")
-@click.option("--vm", "boots", is_flag=True, help="Build it for virtual machines. Default: for containers.")
+@click.option("--vm", "boots", is_flag=True, help="Build an image for virtual machines instead of containers.")
 @JSON
 def build(recipe: str, boots: bool, as_json: bool) -> None:
-    """Build an image now, before a run needs it.
+    """Build an image ahead of time.
 
-    A release is bookworm (the default) or trixie. The release and the packages are optional.
+    \b
+    Example:
+      # Build Debian trixie with the zookeeper package
+      onethrone hosts images build trixie+zookeeper
+
+    RELEASE is bookworm (the default) or trixie. Both the release and the packages are optional.
     """
     _show([Image(Recipe.parse(recipe, boots=boots).folder())], as_json)
 
@@ -47,13 +56,16 @@ def list_(as_json: bool) -> None:
 @images.command()
 @click.argument("name")
 def remove(name: str) -> None:
-    """Remove an image, by its name in `onethrone hosts images list`."""
+    """Remove an image.
+
+    NAME is the name that `onethrone hosts images list` shows.
+    """
     selected = [image for image in built() if image.path.name == name]
     if not selected:
-        raise UsageError(f"there is no image {name!r}", remedy="`onethrone hosts images list` shows all.")
+        raise UsageError(f"there is no image {name!r}", remedy="Run `onethrone hosts images list` to see all images.")
     for image in selected:
         image.remove()
-        click.echo(f"{image.path.name} is gone")
+        click.echo(f"removed {image.path.name}")
 
 
 def _show(selected: list[Image], as_json: bool) -> None:

@@ -20,14 +20,20 @@ from onethrone.harness.common.progress import current
 
 @click.command("import")
 @click.argument("logs", nargs=-1, required=True, metavar="LOG...", type=click.Path(readable=False, allow_dash=True))
-@click.option("--system", metavar="NAME|FILE", help="Read the logs as this system's. Default: recognize it.")
+@click.option("--system", metavar="NAME|FILE", help="The system that wrote the logs. Default: detected automatically.")
 @click.option(
-    "--zone", metavar="ZONE", help="The zone of times that state none, as Asia/Tokyo or +09:00. Default: UTC."
+    "--zone",
+    metavar="ZONE",
+    help="The time zone for timestamps that have none, such as Asia/Tokyo or +09:00. Default: UTC.",
 )
-@click.option("--year", type=int, help="The year in which the logs begin, if they state none. Default: the latest.")
-@click.option("--since", metavar="TIME", help='Leave out everything before this time, such as "2031-03-04 10:20".')
-@click.option("--until", metavar="TIME", help="Leave out everything after this time.")
-@click.option("--name", default="incident", help="The name of the run's folder.")
+@click.option(
+    "--year",
+    type=int,
+    help="The year in which the logs begin, if their timestamps have none. Default: the most recent possible.",
+)
+@click.option("--since", metavar="TIME", help='Ignore everything before this time, such as "2031-03-04 10:20".')
+@click.option("--until", metavar="TIME", help="Ignore everything after this time.")
+@click.option("--name", default="incident", help="Save the result in this subfolder of the results.")
 @RESULTS
 @JSON
 @VERBOSE
@@ -42,14 +48,24 @@ def command(
     results: Path,
     as_json: bool,
 ) -> None:
-    """Read the logs of an incident, and report who led when, each gap, and its cause.
+    """Analyze the logs of a real incident: who was leader when, how long each outage lasted, and what caused it.
 
-    A LOG is a file, which may be compressed; a folder; or - for standard input. Write NAME=LOG to name its server.
+    \b
+    Examples:
+      # Import the logs of three servers
+      onethrone import zk1.log zk2.log zk3.log
+      # Import a folder of logs, starting at a given time
+      onethrone import logs/ --since "2031-03-04 10:20"
+      # Try to reproduce the incident on local test hosts
+      onethrone run --schedule results/incident/latest
 
-    The result is a run's folder, with a report and a guessed schedule of faults. `onethrone run --schedule` on that
-    folder tries to repeat the incident.
+    Each LOG is a file (which may be compressed), a folder, or - for standard input. Write NAME=LOG to name the server
+    that wrote it.
 
-    Exits with 1 if two leaders shared an epoch, and otherwise with 2: logs cannot prove that all was well.
+    The result is saved like a run, with a report and a best guess at the faults behind the incident.
+
+    Exits with 1 if two servers were leader in the same epoch. Otherwise it exits with 2 (inconclusive), because logs
+    cannot prove that nothing went wrong.
     """
     from onethrone.harness.importer.run import ImportOptions, import_logs
     from onethrone.harness.report.changes import incident_file

@@ -75,21 +75,24 @@ def _guarantees() -> Iterator[Row]:
 
 
 def _workloads() -> Iterator[Row]:
-    yield {"name": "default", "description": "The system's usual clients, which write and read unique values."}
+    yield {"name": "default", "description": "The built-in clients, which write and read unique values."}
     yield {"name": "none", "description": "No clients."}
     yield from _own("workload")
 
 
 _LISTS = {
     "systems": (_systems, "Choose one with --system NAME, or describe yours in a file: --system ./mine.toml"),
-    "stores": (_stores, "Choose one with --store NAME --candidate COMMAND. Any other system can be a store, too."),
-    "faults": (_faults, "Choose some with --faults A,B. `onethrone hosts check` shows which your hosts support."),
-    "bugs": (_bugs, "Plant one in Onethrone's own server with --bug NAME, to test the harness itself."),
+    "stores": (
+        _stores,
+        "Choose one with --store NAME --candidate COMMAND. Any other system can also be the lock service.",
+    ),
+    "faults": (_faults, "Choose some with --faults A,B. `onethrone hosts check` shows which ones your hosts support."),
+    "bugs": (_bugs, "Plant one in the built-in server with --bug NAME, to check that Onethrone finds it."),
     "guarantees": (
         _guarantees,
-        "Add one that is installed with --guarantee NAME, or yours with --guarantee FILE.py:NAME.",
+        "Add an installed guarantee with --guarantee NAME, or your own with --guarantee FILE.py:NAME.",
     ),
-    "workloads": (_workloads, "Choose one with --workload NAME, or yours with --workload FILE.py:CLASS."),
+    "workloads": (_workloads, "Choose one with --workload NAME, or use your own with --workload FILE.py:CLASS."),
 }
 
 
@@ -97,7 +100,15 @@ _LISTS = {
 @click.argument("subject", type=click.Choice(list(_LISTS)))
 @JSON
 def list_command(subject: str, as_json: bool) -> None:
-    """List the systems, the stores for a lease, the kinds of fault, the bugs to plant, promises or workloads."""
+    """List the available systems, lock services (stores), fault types, planted bugs, guarantees or workloads.
+
+    \b
+    Examples:
+      # Show what you can pass to --system
+      onethrone list systems
+      # Show what you can pass to --faults
+      onethrone list faults
+    """
     rows, hint = _LISTS[subject]
     if as_json:
         click.echo(json.dumps({subject: list(rows())}))

@@ -25,7 +25,7 @@ from onethrone.harness.results.folder import is_campaign, names_failure
 NOTICE_AFTER_S = 2.0
 """Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
 
-JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
+JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 
 Command = Callable[..., Any]
 
@@ -43,18 +43,43 @@ VERBOSE = click.option(
     is_flag=True,
     expose_value=False,
     callback=_set_verbose,
-    help="Print every step, and the result with all its details.",
+    help="Print every step, and the result in full detail.",
 )
-QUIET = click.option("--quiet", is_flag=True, help="Print nothing but the result.")
+QUIET = click.option("--quiet", is_flag=True, help="Print only the result.")
 
 
 def jobs_option(text: str) -> Callable[[Command], Command]:
     """`--jobs N`, with this help."""
-    return click.option("--jobs", metavar="N", type=click.IntRange(1, 1024), help=text)
+    return click.option("--jobs", metavar="N", type=WholeNumber(1, 1024), help=text)
 
 
-class FiniteRange(click.FloatRange):
-    """A range without `nan`, which is within any range that `click.FloatRange` knows."""
+class WholeNumber(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only
+    """An integer from `least` to `most`. Unlike `click.IntRange`, it does not add its range to `--help`."""
+
+    name = "integer"
+
+    def __init__(self, least: int, most: int) -> None:
+        self.least = least
+        self.most = most
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        try:
+            number = int(value)
+        except ValueError:
+            self.fail(f"{value!r} is not a whole number", param, ctx)
+        if not self.least <= number <= self.most:
+            self.fail(f"must be from {self.least} to {self.most}, not {number}", param, ctx)
+        return number
+
+
+class Number(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only
+    """A number from `least` to `most`. Unlike `click.FloatRange`, it rejects `nan`."""
+
+    name = "number"
+
+    def __init__(self, least: float, most: float) -> None:
+        self.least = least
+        self.most = most
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
@@ -63,7 +88,9 @@ class FiniteRange(click.FloatRange):
             number = math.nan
         if not math.isfinite(number):
             self.fail(f"{value} is not a number", param, ctx)
-        return super().convert(number, param, ctx)
+        if not self.least <= number <= self.most:
+            self.fail(f"must be from {self.least:g} to {self.most:g}, not {value}", param, ctx)
+        return number
 
 
 class NamedPath(click.Path):
@@ -71,7 +98,7 @@ class NamedPath(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if value == "":
-            self.fail("it is empty", param, ctx)
+            self.fail("the path is empty", param, ctx)
         return super().convert(value, param, ctx)
 
 
@@ -98,7 +125,7 @@ class RunPath(NamedPath):
             from onethrone.harness.campaign.analysis import failure_names
 
             name, path = path, failure_names.run_of(path, (ctx and ctx.params.get("results")) or Path("results"))
-            click.echo(f"onethrone: {name} stands for {path}", err=True)
+            click.echo(f"onethrone: {name} refers to {path}", err=True)
         elif not self._or_search and os.path.isdir(path):
             path = shrink_file.failing_run(path) or path
         if path.suffix == files.PACK_SUFFIX and path.is_file():
@@ -118,7 +145,7 @@ def _unpacked(pack: Path) -> Path:
     if not existed:
         click.echo(f"onethrone: unpacked into {folder}", err=True)
         for test in sorted([*folder.glob("test_*.py"), *folder.glob(f"{shrink_file.TEST}/test_*.py")]):
-            notice = "is the sender's code. Onethrone never runs it; read all Python files there before you do"
+            notice = "is code from the sender. Onethrone never runs it. Before you do, read every Python file there"
             click.echo(f"onethrone: {test} {notice}", err=True)
     return folder
 
@@ -148,10 +175,12 @@ def dask_workers(scheduler: str, quiet: bool) -> int:
     try:
         return workers_of(scheduler)
     except ImportError:
-        remedy = "Install it beside Onethrone: `pipx inject onethrone distributed`, or `pip install distributed`."
+        remedy = (
+            "Install it in Onethrone's environment: `pipx inject onethrone distributed` or `pip install distributed`."
+        )
         raise UsageError("--scheduler needs Dask", remedy=remedy) from None
     except DaskClusterGone as error:
-        remedy = "Start `dask scheduler` and at least one `dask worker tcp://HOST:PORT`, and give that address."
+        remedy = "Start `dask scheduler` and at least one `dask worker tcp://HOST:PORT`, then pass that address."
         raise UsageError(f"--scheduler {scheduler}: {error}", remedy=remedy) from None
     finally:
         notice.cancel()
@@ -169,10 +198,10 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, float):
             return value
-        option = max(param.opts, key=len) if param is not None else "a length of time"
+        option = max(param.opts, key=len) if param is not None else "duration"
         seconds = 0.0 if self._least_s == 0 and value in ("0", "0s") else duration_s(str(value), option)
         if not self._least_s <= seconds <= self._most_s:
-            self.fail(f"from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
+            self.fail(f"must be from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
         return seconds
 
 
@@ -200,7 +229,7 @@ def flag(keyword: str, parameter: str = "", **changes: Any) -> Callable[[Command
     arguments = {"help": option.flag.help, "metavar": option.flag.metavar or None, **_click_type(keyword, option)}
     arguments |= _ONLY_IN_A_SHELL.get(keyword, {}) | changes
     if arguments.get("multiple"):
-        arguments["help"] += " May be given several times."
+        arguments["help"] += " Can be repeated."
     short = ["-F"] if keyword == "ssh_config" else []  # as for ssh
     return click.option(*short, str(Option(keyword)), parameter or keyword.removesuffix("_s"), **arguments)
 
@@ -209,9 +238,9 @@ def _click_type(keyword: str, option: Declaration) -> dict[str, Any]:
     if option.type is bool:
         return {"is_flag": True}
     if option.type is int:
-        return {"type": click.IntRange(option.least, option.most)}
+        return {"type": WholeNumber(option.least, option.most)}
     if option.type is float:
-        return {"type": (Duration if keyword.endswith("_s") else FiniteRange)(option.least, option.most)}
+        return {"type": (Duration if keyword.endswith("_s") else Number)(option.least, option.most)}
     if get_origin(option.type) is Literal:
         return {"type": click.Choice(get_args(option.type))}
     is_union = get_origin(option.type) in (types.UnionType, typing.Union)
@@ -235,7 +264,9 @@ def flags(*keywords: str, **helps: str) -> Callable[[Command], Command]:
             for keyword in (*helps, *keywords):
                 value = values.pop(keyword.removesuffix("_s"))
                 if any(isinstance(text, str) and not text.strip() for text in _each(value)):  # an unset variable
-                    raise UsageError("it is empty", where=Option(keyword), remedy="Give a value, or leave it out.")
+                    raise UsageError(
+                        "the value is empty", where=Option(keyword), remedy="Pass a value, or omit the option."
+                    )
                 if value not in (None, ()) and value is not False:
                     options[keyword] = value
             return command(*arguments, options=options, **values)
@@ -286,8 +317,8 @@ def described_system(system: str, options: Options, *, boots: bool = True) -> st
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")
 SUPPLIES = {
-    "upload": "Supply a file or folder that a pack left out, as PATH or NAME=PATH.",
-    "settings": "Supply a secret that a pack left out.",
+    "upload": "Supply a file or folder that `onethrone pack` left out, as PATH or NAME=PATH.",
+    "settings": "Supply a secret that `onethrone pack` left out.",
 }
 """The options of commands that repeat a pack without changing it, each with its help there."""
 SAFETY = ("yes_i_own_these_hosts", "trust", "max_down", "never")

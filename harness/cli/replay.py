@@ -23,10 +23,14 @@ from onethrone.harness.results.verdict_file import saved_guarantees
 @click.argument("run", type=RunPath())
 @click.option("--server", metavar="HOST", help="Replay only this server. Default: all.")
 @click.option(
-    "--step", is_flag=True, help="Step through one server's inputs, with the effects and state changes of each."
+    "--step",
+    is_flag=True,
+    help="Step through one server's inputs, and show the outputs and state changes that each one causes.",
 )
 @click.option("--until", metavar="TIME", help="Stop at this time or line, and print the server's full state.")
-@click.option("--bug", metavar="NAME|none", help="Replay with this planted bug, or with none. Default: as in the run.")
+@click.option(
+    "--bug", metavar="NAME|none", help="Replay with this planted bug, or without any. Default: the same as in the run."
+)
 @JSON
 @VERBOSE
 def replay(
@@ -37,16 +41,19 @@ def replay(
     bug: str | None,
     as_json: bool,
 ) -> int:
-    """Replay each server's recorded inputs, and check that it behaves the same.
-
-    RUN is a run's folder.  If transitions or effects differ, the first difference is shown.
+    """Replay the recorded inputs of the built-in test server, and check that each server behaves as it did in the run.
 
     \b
+    Examples:
+      # Replay all servers of the last run
       onethrone replay results/latest
+      # Step through the inputs of n3, up to 12.5 s
       onethrone replay results/latest --server n3 --until 12.5s --step
+      # Find where a server without the planted bug would behave differently
       onethrone replay results/latest --bug none
 
-    With --bug none, the first difference is where the correct server behaves differently.
+    RUN is a run's folder. If a server's state changes or outputs differ from the recording, the first difference is
+    shown.
     """
     from onethrone.harness.replay.run import parse_bug, replay_run
     from onethrone.harness.replay.stepper import Position, step_through
@@ -54,7 +61,7 @@ def replay(
     planted_bug = parse_bug(bug)
     if step or until:
         if server is None:
-            raise UsageError("--step and --until need a server", remedy="Name one with --server.")
+            raise UsageError("--step and --until need a server", remedy="Choose one with --server.")
         if as_json:
             raise UsageError("--json cannot be combined with --step or --until")
         on_terminal = step and sys.stdin.isatty() and sys.stdout.isatty()

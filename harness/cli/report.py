@@ -35,12 +35,12 @@ FORMATS = ("html", *TEXT_FORMATS, "edn")
 @click.option(
     "--out",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Write to this file. Default: report.html in the run's folder for html, standard output for the others.",
+    help="Write to this file. Default: report.html in the run's folder for html, otherwise standard output.",
 )
 @click.option(
     "--group",
     metavar="NAME",
-    help="For html: show this group on the timeline, in a run with many leaders. "
+    help="For html: if the system elects a leader per group (such as a NATS stream), show this group's timeline. "
     "Default: the group of the first violation.",
 )
 @click.option("--json", "as_json", is_flag=True, help="For html and md: print the result as one JSON object.")
@@ -48,14 +48,19 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
     """Write a run's report, or export the run to another tool.
 
     \b
-      onethrone report results/latest                 a page; prints its path
-      onethrone report results/latest --to md         for an issue tracker
-      onethrone report results/latest --to summary    for the page of a CI job
-      onethrone report results/latest --to junit      for the test reports of CI
-      onethrone report results/latest --to edn        for Jepsen's checkers
+    Examples:
+      # Write the HTML report, and print its path
+      onethrone report results/latest
+      # Print Markdown for a bug report
+      onethrone report results/latest --to md
+      # Print a short summary, or JUnit XML, for a CI job
+      onethrone report results/latest --to summary
+      onethrone report results/latest --to junit
+      # Export the history for Jepsen's checkers
+      onethrone report results/latest --to edn
 
-    PATH is a run's folder or a history.jsonl.  For html, md, summary and junit, the history is checked again, and PATH
-    may also be a campaign's folder.  The exit code says only whether the report was written.
+    PATH is a run's folder or a history.jsonl file. All formats except edn check the run again, and also accept a
+    campaign's folder. The exit code shows whether the report was written, not whether the run passed.
     """
     _check_options(form, group, as_json)
     try:
@@ -68,7 +73,7 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
         else:
             _run_page(path, out, group, as_json)
     except HistoryError as error:
-        remedy = "The history is written by `onethrone run`; docs/history.md gives its format."
+        remedy = "`onethrone run` writes the history. See docs/history.md for its format."
         raise UsageError(str(error), remedy=remedy) from None
     except OutputLost:
         raise
@@ -76,7 +81,7 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
         if out is None and form == "edn":
             raise OutputLost(sys.stdout, "standard output", error) from None
         raise UsageError(
-            f"the report cannot be written: {error.strerror or error}",
+            f"cannot write the report: {error.strerror or error}",
             where=str(out or ("standard output" if form in TEXT_FORMATS else report_path(path))),
             remedy="Choose another file with --out.",
         ) from None
@@ -89,13 +94,15 @@ def _check_options(form: str, group: str | None, as_json: bool) -> None:
         ("--json", as_json, ["html", "md"]),
     ):
         if is_set and form not in forms:
-            raise UsageError(f"{option} is only for --to {' or '.join(forms)}, not for {form}", remedy="Leave it out.")
+            raise UsageError(
+                f"{option} works only with --to {' or '.join(forms)}, not with {form}", remedy=f"Remove {option}."
+            )
 
 
 def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) -> None:
     verdict = check_with_progress(path)
     if group is not None and group not in verdict.groups:
-        remedy = "The report lists the groups." if verdict.groups else "It has no groups: leave out --group."
+        remedy = "The report lists the groups." if verdict.groups else "The run has no groups. Remove --group."
         raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
     page = write_report(path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group)
     click.echo(json.dumps({"report": str(page), "valid": verdict.valid}) if as_json else str(page))
@@ -107,9 +114,9 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
 
     if out is not None or group is not None:
         raise UsageError(
-            "a campaign's report has no groups, and stays beside the runs that it links to",
+            "a campaign report has no groups, and must stay next to the runs that it links to",
             where=str(folder),
-            remedy="Leave out --out and --group.",
+            remedy="Remove --out and --group.",
         )
     write(folder.resolve())
     valid = json.loads(files.read(folder / "summary.json"))["valid"]
@@ -144,7 +151,7 @@ def _text(path: Path, form: str, out: Path | None, as_json: bool) -> None:
 
 def _export(path: Path, out: Path | None) -> None:
     if folders.is_campaign(path):
-        raise UsageError("this is the folder of a campaign; for --to edn, give one of its runs", where=str(path))
+        raise UsageError("--to edn cannot export a whole campaign; pass one of its runs", where=str(path))
     history = read(locate(path))
     lines = edn(checked_ops(history))
     if out is None and sys.stdout.isatty():

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from onethrone.harness.cli import ci_options
+from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
@@ -37,24 +38,30 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.run import RunOutcome
 
 
-@click.command()
+@click.command(cls=GroupedCommand)
 @flags("system", *(keyword for keyword in OPTIONS if keyword != "system"))
-@click.option("--dry-run", is_flag=True, help="Print what would be done on each host, and when. Do nothing.")
+@click.option("--dry-run", is_flag=True, help="Only print what would happen on each host, and when.")
 @ci_options.given
 @JSON
 @QUIET
 @VERBOSE
 def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quiet: bool) -> int:
-    """Run a cluster on hosts, inject faults, and judge the result.
+    """Start a cluster, inject faults, and check that leader election stays safe and recovers in time.
 
     \b
-      onethrone run --hosts lab:5 --time-limit 60 --seed 7
-      onethrone run -F ssh_config --hosts n1,n2,n3 --yes-i-own-these-hosts
-      onethrone run --store kubernetes --candidate './my-operator'
-      onethrone run --plan results/latest/plan.toml
+    Examples:
+      # Test etcd on a lab: three local test hosts made of Linux namespaces
+      onethrone run --system etcd --hosts lab:3
+      # Test the cluster in your Compose file, with only two fault types
+      onethrone run --system compose.yaml --faults kill,pause
+      # Test your own program, which holds a lock in Kubernetes
+      onethrone run --store kubernetes --candidate ./my-operator
+      # Test on your own hosts, over SSH
+      onethrone run --system etcd --hosts n1,n2,n3 --yes-i-own-these-hosts
+      # Repeat the last run with the same faults and settings
       onethrone run --schedule results/latest
-      onethrone run --schedule results/latest --repeat times
-      onethrone run --schedule results/latest --hosts lab:5 --faults kill,pause
+
+    Exits with 0 if the run passed, 1 if it failed, and 2 if it was inconclusive.
     """
     from onethrone.harness.runs.run import execute
 
@@ -91,7 +98,7 @@ def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> No
     from onethrone.harness.results.best_effort import warn_on_error
 
     comparison = None
-    with warn_on_error(f"{outcome.folder.path}: the run cannot be compared with its incident"):
+    with warn_on_error(f"{outcome.folder.path}: cannot compare the run with the original incident"):
         comparison = None if outcome.failure else of_run(outcome.folder.path, outcome.verdict.words)
     if as_json:
         click.echo(json.dumps(outcome.to_json() | ({"comparison": comparison.to_dict()} if comparison else {})))
@@ -106,7 +113,7 @@ def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> No
         return
     click.echo(outcome.summary)
     if with_explanation and outcome.valid is False:
-        with warn_on_error(f"{path}: the story cannot be told"):
+        with warn_on_error(f"{path}: cannot explain what happened"):
             click.echo(f"\n{brief(path, outcome.verdict)}", err=True)
 
 

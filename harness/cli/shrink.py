@@ -23,6 +23,7 @@ import msgspec
 from onethrone.checker import catalog, synonyms
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
+from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
@@ -32,6 +33,7 @@ from onethrone.harness.cli.options import (
     VERBOSE,
     Duration,
     RunPath,
+    WholeNumber,
     flags,
     jobs_option,
 )
@@ -87,29 +89,37 @@ class _Options:
         return "" if self.bug == "none" else self.bug and synonyms.canonical(self.bug)
 
 
-@click.command()
+@click.command(
+    cls=GroupedCommand,
+    headings={
+        "Search": ["--guarantee", "--budget", "--runs", "--jobs", "--tries", "--failures"],
+        "Packed runs": ["--upload", "--set"],
+    },
+)
 @click.argument("run", type=RunPath(needs_faults=True))
-@click.option("--out", type=click.Path(path_type=Path), help="The folder to write. Default: a new one in --results.")
+@click.option(
+    "--out", type=click.Path(path_type=Path), help="Save the result in this folder. Default: a new folder in --results."
+)
 @click.option(
     "--guarantee",
     metavar="NAME",
     default="",
     show_default=False,
-    help="The promise that the smaller run must still break. Default: the first one that was broken; on hosts, "
-    "the worst.",
+    help="The guarantee that the smaller run must still violate. Default: the most severe violation on hosts, or the "
+    "first one in the simulator.",
 )
-@click.option("--bug", metavar="NAME|none", help="The planted bug. Default: the run's.")
-@click.option("--budget", metavar="10m", type=Duration(), default="10m", help="Start no new runs after this long.")
-@click.option("--runs", "runs_max", type=click.IntRange(1, 10**6), default=2000, help="Maximum number of runs.")
-@jobs_option("Make up to N runs side by side. Default: one per core; on hosts, as many as this machine carries.")
 @click.option(
-    "--tries", type=click.IntRange(1, 100), default=2, help="On hosts: run each schedule up to this many times."
+    "--bug", metavar="NAME|none", help="The bug to plant in the built-in server. Default: the same as in RUN."
 )
+@click.option("--budget", metavar="10m", type=Duration(), default="10m", help="Stop starting new runs after this long.")
+@click.option("--runs", "runs_max", type=WholeNumber(1, 10**6), default=2000, help="Maximum number of runs.")
+@jobs_option("Do up to N runs in parallel. Default: as many as this machine can handle.")
+@click.option("--tries", type=WholeNumber(1, 100), default=2, help="On hosts: try each set of faults up to N times.")
 @click.option(
     "--failures",
-    type=click.IntRange(1, 100),
+    type=WholeNumber(1, 100),
     default=1,
-    help="On hosts: keep a schedule if this many of its tries fail.",
+    help="On hosts: accept a smaller set of faults once N of its tries have failed.",
 )
 @flags("start_timeout_s", *SAFETY, **SUPPLIES)
 @RESULTS
@@ -117,18 +127,22 @@ class _Options:
 @QUIET
 @VERBOSE
 def shrink_command(options: Options, **values: Any) -> int:
-    """Find the smallest schedule that still breaks the promise that a run broke.
-
-    RUN is a run's folder, simulated or from hosts, a campaign's failure, or a schedule.  Ctrl-C stops the search
-    and saves the best case so far.
-
-    The search uses the simulator for our own server. For other systems it reruns the schedule on hosts, with
-    fewer faults each time. To resume such a search, give the same --out.
+    """Reduce a failed run to the fewest faults that still cause the same violation, and save it as a test.
 
     \b
+    Examples:
+      # Shrink the last run
       onethrone shrink results/latest
+      # Search for up to 2 hours, and save the result in ./small
       onethrone shrink results/latest --budget 2h --out small
-      onethrone shrink g1                    a failure of the latest campaign
+      # Shrink failure g1 of the latest campaign
+      onethrone shrink g1
+
+    RUN is a run's folder, the ID of a campaign failure, or a schedule file. Ctrl-C stops the search and saves the
+    smallest case so far.
+
+    Runs of the built-in test server are shrunk in the simulator. Other systems are run again on hosts, with fewer
+    faults each time. To resume a search on hosts, pass the same --out again.
     """
     from onethrone.harness.results import folder as folders
     from onethrone.harness.shrink import NotReproduced
@@ -165,8 +179,8 @@ def _known_guarantee(name: str, run: Path) -> str:
     verdict = verdict_file.read(folder / "results.json")
     if meant := [guarantee for guarantee in known if verdict and in_own_words(guarantee, verdict.words) == name]:
         return meant[0]
-    remedy = f"This run broke {join_with_and(verdict.violated)}." if verdict and verdict.violated else ""
-    raise UsageError(f"there is no promise {name!r}{did_you_mean(name, known)}", where="--guarantee", remedy=remedy)
+    remedy = f"This run violated {join_with_and(verdict.violated)}." if verdict and verdict.violated else ""
+    raise UsageError(f"unknown guarantee {name!r}{did_you_mean(name, known)}", where="--guarantee", remedy=remedy)
 
 
 def _check_run(options: _Options) -> Plan | None:
@@ -180,8 +194,8 @@ def _check_run(options: _Options) -> Plan | None:
     if "max_down" in options.of_run or "never" in options.of_run:
         if plan is None:
             raise UsageError(
-                "--max-down and --never are for hosts, and this run is shrunk in the simulator",
-                remedy="Leave them out.",
+                "--max-down and --never apply only on hosts, but this run is shrunk in the simulator",
+                remedy="Remove these options.",
             )
         with_schedule = plan.with_key("nemesis.schedule", str(schedule_file(run))).with_key("nemesis.faults", ())
         within_limits(with_schedule, options.of_run)
@@ -192,7 +206,7 @@ def _check_run(options: _Options) -> Plan | None:
             click.echo(f"onethrone: {run}: {difference}", err=True)
         return None
     if options.bug is not None:
-        raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
+        raise UsageError("--bug applies only in the simulator, but this run is shrunk on hosts", remedy="Remove --bug.")
     return with_consent(with_start_timeout(plan, options.of_run), options.of_run)
 
 
@@ -230,7 +244,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
 
 def _pytest(test: str) -> str:
     """The command that runs a test.  Onethrone is installed without pytest."""
-    install = "" if find_spec("pytest") else " # once pytest is installed beside Onethrone: docs/install.md"
+    install = "" if find_spec("pytest") else " # install pytest in Onethrone's environment first: docs/install.md"
     return f"pytest {shlex.quote(test)}{install}"
 
 
@@ -241,7 +255,7 @@ def _conclude(
     from onethrone.harness.report.next_steps import explanation_of
     from onethrone.harness.results import verdict_file
 
-    with warn_on_error(f"{run}: the story cannot be told"):
+    with warn_on_error(f"{run}: cannot explain what happened"):
         if not quiet and (explanation := explanation_of(run, shrunk.guarantee)):
             click.echo(explanation.replace("\n", "\n  ") + "\n")
     verdict = verdict_file.read(run / "results.json")
@@ -249,13 +263,13 @@ def _conclude(
         [each.text for each in verdict.impact if catalog.guarantee_of(each.code) == shrunk.guarantee] if verdict else []
     )
     faults = f"{shrunk.faults} of {plural(shrunk.faults_before, 'fault')}"
-    headline = f"Shrunk: {shrunk.guarantee} is broken with {faults}, on {shrunk.servers} servers."
-    why = "it was interrupted" if shrunk.interrupted else "give it a larger --budget or more --runs"
+    headline = f"Shrunk to {faults} on {shrunk.servers} servers. The run still violates {shrunk.guarantee}."
+    why = "the search was interrupted" if shrunk.interrupted else "increase --budget or --runs to try them"
     rows = [
-        ("Damage", impact[:1]),
+        ("Impact", impact[:1]),
         *rows,
         ("Tested", f"{plural(shrunk.runs, 'run')} in {durations.text(shrunk.took_s)}"),
-        ("Not tested", "" if is_complete else f"smaller cases: {why}"),
+        ("Not tested", "" if is_complete else f"smaller cases ({why})"),
         ("Report", str(report_in(run) or run)),
         ("Next", steps),
     ]
@@ -267,7 +281,7 @@ def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
     print(f"onethrone: {error}", file=sys.stderr)
     files = {"folder": str(folder)} if _has_files(folder) else {}
     if files:
-        print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
+        print(f"onethrone: partial results are in {folder}", file=sys.stderr)
     if as_json:
         click.echo(json.dumps({"error": str(error), **files}))
     return exit_codes.INCONCLUSIVE
@@ -336,7 +350,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
     else:
         rate = f"in {shrunk.case_failures} of {plural(shrunk.case_runs, 'run')}"
-        others = f"cases of {join_with_and(list(cases))}, in {folder / CASES}" if cases else ""
+        others = f"cases that violate {join_with_and(list(cases))} are in {folder / CASES}" if cases else ""
         rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate), ("Also", others)]
         again = _pytest(test) if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
         steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]
@@ -358,13 +372,16 @@ def _what_was_violated(options: _Options, schedule: schedules.Schedule) -> tuple
         with contextlib.suppress(HistoryError, InvalidValue):
             verdict = recheck(run)
             if named and verdict.violated and named[0] not in verdict.violated:
-                raise UsageError(f"{run}: this run did not break {named[0]}; it broke: {', '.join(verdict.violated)}")
+                raise UsageError(
+                    f"{run}: this run did not violate {named[0]}; it violated {', '.join(verdict.violated)}"
+                )
             if guarantees := named or tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first)):
                 return guarantees, find_suspects(run, verdict, schedule, guarantees[0])
     guarantees = named or violated_guarantees(run / "results.json") or ()
     if not guarantees:
         raise UsageError(
-            f"{options.run}: no verdict beside it names a broken promise", remedy="Name one with --guarantee."
+            f"{options.run}: found no saved result with a violated guarantee",
+            remedy="Choose the guarantee with --guarantee.",
         )
     return guarantees, Suspects()
 

@@ -20,7 +20,18 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Valid, format_duration
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli import ci_options
-from onethrone.harness.cli.options import JSON, QUIET, RESULTS, VERBOSE, Duration, RunPath, dask_workers, flag
+from onethrone.harness.cli.headings import GroupedCommand
+from onethrone.harness.cli.options import (
+    JSON,
+    QUIET,
+    RESULTS,
+    VERBOSE,
+    Duration,
+    RunPath,
+    WholeNumber,
+    dask_workers,
+    flag,
+)
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress, current, time_left
@@ -89,45 +100,65 @@ class _Options:
     def check(self) -> None:
         """Raise UsageError for options that contradict each other."""
         if self.seed is not None and self.many:
-            raise UsageError("--seed is one run; --seeds and --until are many", remedy="Give one or the other.")
+            raise UsageError(
+                "--seed cannot be combined with --seeds or --until",
+                remedy="Use --seed for one run, and --seeds or --until for many.",
+            )
         if self.repeat is not None and self.schedule is None:
-            raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
+            raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Pass a run with --schedule.")
 
 
-@click.command("simulate")
+@click.command(
+    "simulate",
+    cls=GroupedCommand,
+    headings={
+        "Seeds": ["--seed", "--seeds", "--until", "--jobs", "--scheduler"],
+        "Simulated cluster": ["--servers", "--observers", "--groups", "--weights", "--bug"],
+    },
+)
+@click.option("--seed", type=WholeNumber(0, SEED_MAX), help="Run only this seed, and save the run even if it passes.")
 @click.option(
-    "--seed", type=click.IntRange(0, SEED_MAX), help="Run this seed, and save its folder whatever the verdict."
+    "--seeds",
+    metavar="A:B",
+    help="Run seeds A to B-1, and save the runs that fail. With --until, you can omit B. Default: 0:100.",
 )
 @click.option(
-    "--seeds", metavar="A:B", help="Run seeds A to B-1, and save those that fail. Omit B for no limit. Default: 0:100."
+    "--until", metavar="10m", type=Duration(), help="Stop starting new runs after this long. Default: no limit."
 )
-@click.option("--until", metavar="10m", type=Duration(), help="Start no new runs after this long. Default: no limit.")
-@click.option("--servers", type=click.IntRange(3, 99), help="Number of servers. Default: 5, or the schedule's.")
 @click.option(
-    "--observers", type=click.IntRange(0, 50), help="Make the last N servers observers. Default: the seed decides."
+    "--servers", type=WholeNumber(3, 99), help="Number of servers. Default: the number in the schedule, or 5."
 )
-@click.option("--groups", metavar="1,2,3/4,5,6/7,8,9", help="Hierarchical quorums: the server ids of each group.")
-@click.option("--weights", metavar="4=2,9=0", help="Hierarchical quorums: weights that are not 1.")
+@click.option(
+    "--observers",
+    type=WholeNumber(0, 50),
+    help="Make the last N servers non-voting observers. Default: depends on the seed.",
+)
+@click.option("--groups", metavar="1,2,3/4,5,6/7,8,9", help="For hierarchical quorums: the server IDs in each group.")
+@click.option(
+    "--weights",
+    metavar="4=2,9=0",
+    help="For hierarchical quorums: voting weights, as ID=WEIGHT. Default: 1 for each server.",
+)
 @click.option(
     "--time-limit",
     metavar="60s",
     type=Duration(20, 86_400),
-    help="Time limit of each run, in simulated time. Default: 60 s.",
+    help="The length of each run, in simulated time. Default: 60 s.",
 )
 @click.option(
     "--schedule",
     metavar="PATH",
     type=RunPath(needs_faults=True),
-    help="Inject these faults: a schedule, or a run's folder.",
+    help="Inject the faults from this schedule file or run folder instead of random ones.",
 )
 @flag("repeat")
 @click.option(
     "--bug",
     metavar="NAME|all|none",
-    help="Plant this bug in every server. all: search for each bug that is not rare. none: leave out the bug of the"
-    " run that --schedule names.",
+    help="Plant a known bug in every server (see `onethrone list bugs`). `all` searches for each bug in turn, except "
+    "those that rarely show up. `none` removes the bug from the run that --schedule repeats.",
 )
-@click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes. Default: one per core.")
+@click.option("--jobs", type=WholeNumber(1, 1024), help="Number of parallel processes. Default: one per core.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
 @RESULTS
 @ci_options.given
@@ -135,16 +166,19 @@ class _Options:
 @QUIET
 @VERBOSE
 def simulate_command(**values: Any) -> int:
-    """Run our election server in a deterministic simulator, where a minute takes a fraction of a second.
+    """Run the built-in test server in a deterministic simulator. A simulated minute takes less than a second.
 
     \b
+    Examples:
+      # Run one seed, and save the run
       onethrone simulate --seed 7
+      # Run 1,000 seeds, or as many as fit into 10 minutes
       onethrone simulate --seeds 0:1000
       onethrone simulate --until 10m
+      # Inject the last run's faults with 200 different seeds
       onethrone simulate --schedule results/latest --seeds 0:200
+      # Plant a bug, and search for a seed that exposes it
       onethrone simulate --bug half-quorum
-      onethrone simulate --bug half-quorum --seeds 0:100
-      onethrone simulate --bug all
     """
     options = _Options(**values)
     options.check()
@@ -187,13 +221,16 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
     bug = world.bug
     check_bug(bug, "", "all")
     if bug == "all" and (seed is not None or options.until is not None or options.scheduler):
-        raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
+        raise UsageError(
+            "--bug all cannot be combined with --seed, --until or --scheduler",
+            remedy="It searches on this machine. Use --seeds to choose the seeds.",
+        )
     return SweepSpec(world.servers, world.schedule, bug, world.settings)
 
 
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
-    progress.announce("looking for each planted bug that is not rare")
+    progress.announce("searching for each planted bug, except the rare ones")
     with progress.as_current():
         result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes)
     return _conclude(options, result.valid, result.headline, result.rows, result.to_json())
@@ -217,7 +254,7 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, op
     if search.seed is None:
         result = BugSearchResults((search,))
         return _conclude(options, result.valid, result.headline, result.rows, result.to_json())
-    progress.log(f"{search.description} of a core")
+    progress.log(f"found the bug: {search.description}")
     saver.spec = saver.spec._replace(servers=search.servers)
     return _run_one(saver, search.seed, options)
 
@@ -253,7 +290,7 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
             click.echo(f"  {failure.strip().splitlines()[-1]}")
         click.echo(f"{run.seconds:.1f} simulated seconds, {plural(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(report_in(folder) or folder)
-        click.echo(f"again: {saver.command(seed)}")
+        click.echo(f"to repeat: {saver.command(seed)}")
     if options.ci:
         options.ci.write_run(folder, run.verdict, "\n".join(run.failures))
     return exit_codes.of(run.valid)
@@ -317,7 +354,7 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
         seeds = "0:" if until is not None else "0:100"
     numbers = _parse_seeds(seeds)
     if isinstance(numbers, _Endless) and until is None:
-        raise UsageError(f"--seeds {seeds} has no end", remedy="Give --seeds A:B, or how long with --until.")
+        raise UsageError(f"--seeds {seeds} has no end", remedy="Use --seeds A:B, or limit the time with --until.")
     saver.check_place()
     if scheduler:
         workers = dask_workers(scheduler, progress.quiet)
@@ -365,7 +402,7 @@ def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
         saved[result.seed] = folder
         if classify(run)[1] != result.summary:
             tally.problems.append(
-                f"seed {result.seed} had a different result when it was run again: the simulator is not deterministic"
+                f"seed {result.seed} gave a different result when repeated, so the simulator is not deterministic"
             )
     return saved
 
@@ -425,12 +462,13 @@ def _headline(tally: SweepTally) -> str:
     seeds = plural(tally.runs, "seed")
     if tally.valid is False:
         guarantees = join_with_and([guarantee for guarantee, _ in tally.violated.most_common()])
-        return f"Invalid: {tally.counts[False]} of {seeds} broke {guarantees}."
+        return f"FAILED: {tally.counts[False]} of {seeds} violated {guarantees}."
     if tally.valid == "unknown":
-        unknown = [f"{tally.counts['unknown']} of {seeds} got no verdict"] if tally.counts["unknown"] else []
-        return f"Unknown: {'; '.join([*tally.problems, *unknown]) or 'nothing was run'}."
-    tested = f" in {plural(tally.failovers, 'failover')}" if tally.failovers else ", but no failover was tested"
-    return f"Valid: {seeds} broke no promise{tested}."
+        unknown = [f"{tally.counts['unknown']} of {seeds} neither passed nor failed"] if tally.counts["unknown"] else []
+        return f"INCONCLUSIVE: {'; '.join([*tally.problems, *unknown]) or 'nothing was run'}."
+    if not tally.failovers:
+        return f"PASSED: no violations in {seeds}, but no failover was tested."
+    return f"PASSED: no violations in {seeds} and {plural(tally.failovers, 'failover')}."
 
 
 def _next_command(saver: _RunSaver, tally: SweepTally, saved: dict[int, Path], seeds: Iterable[int]) -> str:
@@ -451,7 +489,7 @@ def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, ve
     outage_s, saved = tally.longest.leaderless_s, next((one["run"] for one in failing if one["run"]), None)
     return [
         ("Reason", [truncate(reason, REASON_CHARS_MAX) for reason in reasons] if tally.valid == "unknown" else ""),
-        ("Damage", impact[:listed]),
+        ("Impact", impact[:listed]),
         ("Also", tally.problems if tally.valid is False else ""),
         ("Rate", [_rate(*item) for item in result["reproduced"].items()][:listed]),
         ("Outage", f"at most {format_duration(outage_s)} without a leader" if outage_s and not failing else ""),
@@ -464,15 +502,20 @@ def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, ve
 
 def _rate(guarantee: str, rate: dict[str, Any]) -> str:
     low, high = (f"{100 * end:.0f}" for end in rate["interval_95"])
-    return f"{guarantee} in {rate['runs']} of {plural(rate['of'], 'run')} (95 % interval: {low} to {high} %)"
+    return (
+        f"{guarantee} was violated in {rate['runs']} of {plural(rate['of'], 'run')} (95% confidence: {low}% to {high}%)"
+    )
 
 
 def _sweep_details(result: dict[str, Any]) -> Iterator[Row]:
     if (canary := result["canary"])["runs"]:
-        yield "Canary", f"a planted bug was found in {canary['found']} of {plural(canary['runs'], 'run')}"
-    yield "Pace", f"{result['seeds_per_s']} seeds/s on {plural(result['workers'], 'worker')}, for {result['wall_s']} s"
+        yield (
+            "Canary",
+            f"a bug planted as a self-test was found in {canary['found']} of {plural(canary['runs'], 'run')}",
+        )
+    yield "Speed", f"{result['seeds_per_s']} seeds/s on {plural(result['workers'], 'worker')}, for {result['wall_s']} s"
     if result["worker_deaths"]:
-        yield "Retried", plural(result["worker_deaths"], "batch lost its worker", "batches lost their worker")
+        yield "Retried", plural(result["worker_deaths"], "batch whose worker died", "batches whose workers died")
     for failing in result["failing"][:SHOWN_MAX]:
         failures = [failure.strip().splitlines()[-1] for failure in failing["failures"]]
         summary = failing["summary"].strip().splitlines()[0]
@@ -494,26 +537,26 @@ def _parse_seeds(text: str) -> range | _Endless:
     """Parse `--seeds`. As in a Python range, "0:1000" excludes 1000; "0:" has no end."""
     match = re.fullmatch(r"([0-9]+):([0-9]+)?", text.strip())
     if match is None:
-        raise UsageError(f"--seeds {text!r}: give A:B, the first seed and the one after the last, as in 0:1000")
+        raise UsageError(f"--seeds {text!r}: expected a range such as 0:1000, which runs seeds 0 to 999")
     if any(len(n.lstrip("0")) > 10 or int(n) > SEED_MAX for n in match.groups("0")):
-        raise UsageError(f"--seeds {text[:50]}: a seed is at most {SEED_MAX}", remedy="Give smaller ones.")
+        raise UsageError(f"--seeds {text[:50]}: the highest seed is {SEED_MAX}", remedy="Use smaller seeds.")
     first = int(match[1])
     if match[2] is None:
         return _Endless(first)
     if not first < int(match[2]):
-        raise UsageError(f"--seeds {text}: there is no seed from {first} up to {match[2]}")
+        raise UsageError(f"--seeds {text}: the range is empty; the second number must be greater than the first")
     return range(first, int(match[2]))
 
 
 def _parse_groups(text: str) -> tuple[tuple[int, ...], ...]:
     """Parse `--groups`, such as "1,2,3/4,5,6", into the server ids of each group."""
     if not _GROUPS.fullmatch(text):
-        raise UsageError(f"--groups {text!r}: give the ids of each group's servers, as in 1,2,3/4,5,6/7,8,9")
+        raise UsageError(f"--groups {text!r}: expected the server IDs in each group, as in 1,2,3/4,5,6/7,8,9")
     return tuple(tuple(map(int, group.split(","))) for group in text.split("/"))
 
 
 def _parse_weights(text: str) -> dict[int, int]:
     """Parse `--weights`, such as "4=2,9=0", into weights by server id."""
     if not _WEIGHTS.fullmatch(text):
-        raise UsageError(f"--weights {text!r}: give server ids with their weights, as in 4=2,9=0")
+        raise UsageError(f"--weights {text!r}: expected ID=WEIGHT pairs, as in 4=2,9=0")
     return {int(sid): int(weight) for sid, weight in (pair.split("=") for pair in text.split(","))}

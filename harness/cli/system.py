@@ -17,19 +17,21 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
+from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
     RESULTS,
     VERBOSE,
     RunPath,
+    WholeNumber,
     complete_system,
     flags,
     with_system,
 )
 from onethrone.harness.common import exit_codes, progress
 from onethrone.harness.plan import candidate_options, checks, system_option
-from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
@@ -56,29 +58,42 @@ NETWORK = "10.42.0"
 
 @click.group()
 def system() -> None:
-    """Describe your own system in a TOML file, and check it.
+    """Describe your own system in a TOML file (a system file), and check that the description works.
 
     \b
+    Examples:
+      # Write a template to fill in
       onethrone system init thing.toml
+      # Try it on a lab: three local test hosts made of Linux namespaces
       onethrone system check thing.toml --hosts lab:3
+      # Try its log patterns on the logs of the last run
       onethrone system check thing.toml --log results/latest
     """
 
 
-@system.command(short_help="Write a commented file to start from.")
+@system.command(short_help="Write a system file template for you to fill in.")
 @click.argument("path", metavar="[FILE]", type=click.Path(path_type=Path), required=False)
 @click.option(
     "--from",
     "source",
     metavar="NAME|FILE",
-    help="Copy this system of the catalog, with its client. Or describe the services of this Compose file.",
+    help="Start from a copy of this built-in system and its client, or from the services in this Compose file.",
     shell_complete=complete_system,
 )
 @flags(*candidate_options.KEYWORDS)
 def init(path: Path | None, source: str | None, options: Options) -> int:
-    """Write a commented TOML file that describes a system, for you to fill in.  It never overwrites a file.
+    """Write a commented system file for you to fill in. Existing files are never overwritten.
 
-    FILE defaults to my-system.toml, or to NAME.toml with --from.  With --store it describes candidates for a lease.
+    \b
+    Examples:
+      # Start from a template
+      onethrone system init thing.toml
+      # Start from your Compose file
+      onethrone system init --from compose.yaml
+      # Describe your own program, which holds a lock in etcd
+      onethrone system init --store etcd --candidate ./my-operator
+
+    FILE defaults to my-system.toml, or to NAME.toml with --from.
     """
     from onethrone.harness.systems import scaffold
 
@@ -88,12 +103,12 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
         from onethrone.harness.runs.first_boot import known_members
 
         file, hosts = scaffold.create_for_compose(path, Path(compose), known_members(Path(compose).absolute()))
-        click.echo(f"Wrote {file}.\nCheck its `members`, and fill in what Onethrone cannot know. Then try it:")
+        click.echo(f"Wrote {file}.\nReview `members`, and fill in what Onethrone could not detect. Then try it:")
         click.echo(f"  onethrone system check {shlex.quote(str(file))} --hosts {hosts}")
         return exit_codes.PASSED
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
-    click.echo("Change it as you like, then try it:" if source else "Fill in `start`, then see what its servers log:")
+    click.echo("Edit it as needed, then try it:" if source else "Fill in `start`, then see what the servers log:")
     click.echo(f"  onethrone system check {shlex.quote(str(written[0]))} --hosts lab:3")
     return exit_codes.PASSED
 
@@ -102,17 +117,24 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     from onethrone.harness.systems import scaffold
 
     if source:
-        raise UsageError("--from copies a system, and --store describes candidates; give one of them")
+        raise UsageError("--from copies an existing system, so it cannot be combined with --store or --candidate")
     if not options.store or options.pypi or options.uploads or options.probe:
         candidate_options.require_both(options)
     written, hosts = scaffold.create_for_lease(path, options)
     click.echo(f"Wrote {written}.")
-    click.echo("Change it as you like, then try it:" if options.candidate else "Fill in `start`, then try it:")
+    click.echo("Edit it as needed, then try it:" if options.candidate else "Fill in `start`, then try it:")
     click.echo(f"  onethrone system check {shlex.quote(str(written))} --hosts {hosts}")
     return exit_codes.PASSED
 
 
-@system.command(short_help="Try a system in a short run, or on recorded logs.")
+@system.command(
+    short_help="Try a system file in a short run, or on recorded logs.",
+    cls=GroupedCommand,
+    headings={
+        "Try it in a short run": ["--hosts", "--faults", "--ssh-config", "--ssh"],
+        "Try it on recorded logs": ["--log", "--poll", "--server", "--addresses"],
+    },
+)
 @click.argument("name", metavar="FILE|SYSTEM", type=click.Path(), required=False)
 @flags(
     "ssh_config",
@@ -121,8 +143,8 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     "settings",
     "start_timeout_s",
     *candidate_options.KEYWORDS,
-    hosts="Try the system in a short run on these hosts.",
-    faults="Inject only these of the faults kill, partition, step-down and replace-member.",
+    hosts=HOSTS_HELP,
+    faults="Inject only these faults. Choose from kill, partition, step-down and replace-member.",
 )
 @RESULTS
 @click.option(
@@ -131,11 +153,20 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     metavar="RUN|FILE",
     type=RunPath(),
     multiple=True,
-    help="Try the patterns on the logs of this run, or on this log. Repeat it for the logs of the next servers.",
+    help="Try the log patterns on this run's logs, or on this log file. For several files, repeat the option once "
+    "per server.",
 )
 @click.option("--poll", type=click.Path(path_type=Path), help="Try the patterns on this output of the poll command.")
-@click.option("--server", type=click.IntRange(1, 99), help="The server that wrote the log or the output. Default: 1.")
-@click.option("--addresses", metavar="A,B,C", help="The addresses of the servers. Default: the run's, or a lab's.")
+@click.option(
+    "--server",
+    type=WholeNumber(1, 99),
+    help="The number of the server that wrote the log or the poll output. Default: 1.",
+)
+@click.option(
+    "--addresses",
+    metavar="A,B,C",
+    help="The servers' addresses in the logs. Default: the addresses in the run, or those of a lab.",
+)
 @JSON
 @QUIET
 @VERBOSE
@@ -150,32 +181,44 @@ def check(
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Find the mistakes in the description of a system.
+    """Find mistakes in a system file, by validating it, trying it in a short run, or trying it on recorded logs.
 
     \b
-      onethrone system check thing.toml                        validate the file
-      onethrone system check thing.toml --hosts lab:3          try all of it
-      onethrone system check thing.toml --log results/latest   try new patterns
+    Examples:
+      # Validate the file without starting anything
+      onethrone system check thing.toml
+      # Try it on a lab: three local test hosts made of Linux namespaces
+      onethrone system check thing.toml --hosts lab:3
+      # Try its log patterns on the logs of the last run
+      onethrone system check thing.toml --log results/latest
+      # Try another release of a built-in system
       onethrone system check mongodb@8.0.23 --hosts lab:3
+      # Try your own program, which holds a lock in etcd
       onethrone system check --store etcd --candidate ./app --hosts lab:4
 
-    With --hosts, a short run kills the leader, cuts off the next one, and asks the third to step down.  If members can
-    change, it replaces a follower.  You see how long a failover takes.  With -v, or if there is a problem, you also see
-    what was understood of each server, which patterns and commands work, and which promises can be judged.  Write
-    SYSTEM as you would for `run --system`.  Of candidates for a lease, it only kills the one that acts.
+    SYSTEM is anything that `onethrone run --system` accepts.
 
-    Exits with 2 if it finds a problem, and with 1 if the run breaks a promise.
+    With --hosts, a short run kills the leader, isolates the next leader, and asks the third one to step down. If the
+    system supports membership changes, it also replaces a follower. For a program that holds a lock, the run only
+    kills the leader.
+
+    The output shows how long a failover takes. With -v, or if there is a problem, it also shows what Onethrone read
+    from each server, which patterns and commands work, and which guarantees can be checked.
+
+    Exits with 1 if the run violates a guarantee, and with 2 if it finds a problem in the description.
     """
     hosts, changes = str(options.get("hosts", "")), list(options.get("settings", ()))
     if hosts and (log_paths or poll or server or addresses):
-        raise UsageError("--hosts makes its own logs: leave out --log, --poll, --server and --addresses")
+        raise UsageError(
+            "--hosts starts a new run, so it cannot be combined with --log, --poll, --server or --addresses"
+        )
     text = _system_to_check(name, options)
     lab = default_hosts(text, changes)
     plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
     words = candidate_options.words(candidate_options.candidates_of(options))
     described = shlex.join([*filter(None, [name]), *words, *(word for change in changes for word in ("--set", change))])
     if registry.is_lease(plan.system) and (log_paths or poll):
-        raise UsageError("a candidate's lines are matched on its host", remedy=f"Try them with --hosts {lab}.")
+        raise UsageError("a candidate's log patterns can only be tried in a run", remedy=f"Use --hosts {lab} instead.")
     if hosts:
         plan = checks.check(overridden(plan, options), "")
         plan = with_consent(plan.replace(name=f"{system_of(plan).profile().name}-check"), options)
@@ -195,11 +238,13 @@ def check(
 
 def _system_to_check(name: str | None, options: Options) -> str:
     if not name and options.keys().isdisjoint(candidate_options.KEYWORDS):
-        raise click.UsageError("Name a file or a system, or give --store and --candidate.", click.get_current_context())
+        raise click.UsageError(
+            "Pass a system file or a system name, or use --store and --candidate.", click.get_current_context()
+        )
     if name and os.path.isfile(name) and not notation.is_file(name):
         registry.refuse_kubernetes(name)
         raise UsageError(
-            f"{name}: the name of a system file has to end in {notation.FILE}, and that of a Compose file in .yaml"
+            f"{name}: the file name must end in {notation.FILE} for a system file, or in .yaml for a Compose file"
         )
     return str(with_system(options | {"system": name or ""}, boots="hosts" in options)["system"])
 
@@ -225,13 +270,14 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
     ]
     if lease := profile.lease:
         assumed = " (assumed)" if lease.assumed else ""
-        click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{assumed}")
+        click.echo(f"lock service: {lease.store}, with a lease of {lease.duration_s:g} s{assumed}")
     for line in profile.assumptions:
         click.echo(line)
     if not profile.provisional:
         unenforced = [spec.guarantee for spec in guarantees if spec.kind == "reported"]
-        click.echo(f"claimed: {', '.join(deadlines) or 'nothing'}\nnot claimed: {', '.join(unenforced) or 'nothing'}")
-    click.echo("The description is well-formed, but nothing was tried yet.")
+        click.echo(f"enforced guarantees: {', '.join(deadlines) or 'none'}")
+        click.echo(f"not enforced: {', '.join(unenforced) or 'none'}")
+    click.echo("The system file is valid, but has not been tried in a run yet.")
     click.echo(f"Next: onethrone system check {described} --hosts {plan.hosts.make}")
     return exit_codes.PASSED
 
@@ -256,7 +302,7 @@ def _print(result: SystemCheck, as_json: bool, next_steps: Sequence[str], is_bri
     if as_json:
         click.echo(json.dumps(msgspec.to_builtins(result)))
     else:
-        summary = f"Found {plural(result.problems, 'problem')}." if result.problems else "Found no problem."
+        summary = f"Found {plural(result.problems, 'problem')}." if result.problems else "Found no problems."
         click.echo("\n".join([*(result.brief_lines() if is_brief else result.lines()), summary, *next_steps]))
     return result.exit_code
 
@@ -277,7 +323,9 @@ def _check_logs(
     under_test = system_check.system_on(plan, nodes)
     logs = dict(system_check.logs_of_run(run, under_test, nodes)) if run else {}
     if run and not host and not logs:
-        raise UsageError(f"it has no log {under_test.server(hosts[0]).parser().path} of any server", where=str(run))
+        raise UsageError(
+            f"no server in this run has the log file {under_test.server(hosts[0]).parser().path}", where=str(run)
+        )
     given = {own: path for own, path in zip(hosts, paths, strict=False) if path != run}
     logs |= {own: partial(system_check.read_lines, path) for own, path in given.items()}
     if poll:
@@ -307,8 +355,6 @@ def _with_addresses(nodes: dict[str, Node], text: str) -> dict[str, Node]:
     """One server for each address, named like those in `nodes` if there are as many."""
     addresses = [address.strip() for address in text.split(",")]
     if not all(addresses) or len(set(addresses)) < len(addresses) or not SERVERS <= len(addresses) <= 99:
-        raise UsageError(
-            f"needs 3 to 99 different addresses, with commas between them, not {text!r}", where="--addresses"
-        )
+        raise UsageError(f"must be 3 to 99 different addresses, separated by commas, not {text!r}", where="--addresses")
     hosts = nodes if len(nodes) == len(addresses) else _numbered_nodes(len(addresses))
     return {host: Node(host, sid, address) for sid, (host, address) in enumerate(zip(hosts, addresses, strict=True), 1)}

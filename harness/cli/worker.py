@@ -1,7 +1,7 @@
 """What a child process does: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
     run FOLDER RESULTS HOW    a run on hosts (`harness.series.process`)
-    judge CAMPAIGN ID HOW     a run on hosts: judge it, and compact it if it passed
+    check-run CAMPAIGN ID HOW a finished run on hosts: check it, and compact it if it passed
     notify CAMPAIGN EVENT     the webhook
     report CAMPAIGN           the report
     runner LEASE_S            a campaign's jobs, on a Dask worker (`harness.campaign.remote`)
@@ -44,7 +44,7 @@ def main(argv: list[str]) -> int:
         return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
-    if task == "check":
+    if task == "check-run":
         from onethrone.harness.campaign.jobs.host_run import check_run
 
         check_run(campaign, campaign / "runs" / arguments[1], arguments[2], " ".join(arguments[3:]))

@@ -16,7 +16,7 @@ def check_bug(name: str, *keywords: str) -> str:
     if name not in names:
         guess = "".join(f"Did you mean {close}? " for close in difflib.get_close_matches(name, names, n=1))
         raise UsageError(
-            Message(Option("bug"), f" {name}: there is no such bug"),
+            Message(Option("bug"), f" {name}: unknown bug"),
             remedy=f"{guess}docs/node/bugs.md lists all planted bugs.",
         )
     return name

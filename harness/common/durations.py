@@ -25,11 +25,11 @@ def duration_s(text: str, option: str) -> float:
     """In seconds, more than 0 and finite, of the option's value.  Raises UsageError."""
     length_s = seconds(text)
     if length_s is None:
-        raise UsageError(f"{option} {text!r}: give a length of time, as in {EXAMPLES}")
+        raise UsageError(f"{option} {text!r}: expected a duration such as {EXAMPLES}")
     if not 0 < length_s < math.inf:
-        wrong = "finite" if length_s else "more than nothing"
+        wrong = "finite" if length_s else "greater than zero"
         raise UsageError(
-            f"{option} {text[:50]}: a length of time has to be {wrong}", remedy=f"Give one as in {EXAMPLES}."
+            f"{option} {text[:50]}: the duration must be {wrong}", remedy=f"Use a value such as {EXAMPLES}."
         )
     return length_s
 

@@ -18,7 +18,7 @@ VERDICTS = (PASSED, FAILED, INCONCLUSIVE)
 HOSTS_FAILED = "hosts_failed"
 """A key of what `--json` prints, true where a host ended the command: it could not be reached or used, or was lost."""
 
-HELP = "Exit codes: 0 valid, 1 invalid, 2 unknown, 254 wrong usage or input, 255 the harness itself failed."
+HELP = "Exit codes: 0 passed, 1 failed, 2 inconclusive, 254 bad usage or input, 255 Onethrone itself failed."
 
 
 def of(valid: Valid, *, failed: bool = False) -> int:

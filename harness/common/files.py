@@ -66,7 +66,7 @@ def read_record(path: Path, kind: type[T]) -> T | None:
 def open_below(folder: Path, name: str) -> IO[bytes]:
     """Opens a regular file in a folder that may come from anybody, buffered.  Raises OSError, also for a link."""
     if os.path.realpath(folder / name) != os.path.join(os.path.realpath(folder), name):
-        raise OSError(errno.ELOOP, "it is a link", str(folder / name))
+        raise OSError(errno.ELOOP, "it is a symlink", str(folder / name))
     return open_file(folder / name, buffering=-1)
 
 

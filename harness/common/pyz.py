@@ -36,7 +36,7 @@ def build(package: str, *, compiled: bool = False) -> bytes:
     """
     spec = importlib.util.find_spec(package)
     if spec is None or not spec.submodule_search_locations:
-        raise UsageError(f"{package}: there is no such package to build an archive of")
+        raise UsageError(f"{package}: cannot build an archive, because there is no such package")
     folder = Path(spec.submodule_search_locations[0])
     top = folder.parents[package.count(".")]
     names = {path.relative_to(top).as_posix(): path.read_bytes() for path in folder.rglob("*.py")}

@@ -46,7 +46,7 @@ _NOUNS = {
 
 def describe_change(action: str, host: str) -> str:
     """Such as "the removal of n1"."""
-    return _NOUNS.get(action, "the change of {}").format(host)
+    return _NOUNS.get(action, "the membership change for {}").format(host)
 
 
 class RecordedChange(msgspec.Struct):

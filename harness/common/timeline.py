@@ -86,7 +86,7 @@ _VERSION = re.compile(r"\w[\w.+~-]{0,39}")
 RUNNING: Final = "OBSERVING"
 """The role of a service that runs."""
 
-PHASE_NAMES = {"calm": "warm-up", "majority": "majority recovery", "everyone": "full recovery"}
+PHASE_NAMES = {"calm": "warm-up", "storm": "fault phase", "majority": "majority recovery", "everyone": "full recovery"}
 """What people read in place of a phase's name in the history."""
 
 WINDOW_TRANSITIONS_MAX = 5_000

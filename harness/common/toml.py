@@ -8,7 +8,7 @@ The rules:
 3.  `with_canonical_keys` accepts "term" for "epoch" (`checker.synonyms`).  Giving both names of a key is an error.
 
 Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsPlan()`, and `problems` holds
-"[hosts] names: needs a list of strings, not the string 'n1'".
+"[hosts] names: must be a list of strings, not the string 'n1'".
 """
 
 from __future__ import annotations
@@ -95,15 +95,15 @@ def _parse(path: Path, remedy: str, noun: str) -> Document:
     except OSError as error:
         reason = str(error.strerror)
     except UnicodeDecodeError:
-        reason = "it is not text in UTF-8"
+        reason = "it is not valid UTF-8"
     except tomllib.TOMLDecodeError as error:
         position = re.search(r"\((at .*)\)$", str(error))
         duplicate = str(error).startswith(("Cannot overwrite", "Cannot declare"))
-        reason = "the same key or table appears twice" if duplicate else "it is not TOML"
+        reason = "the same key or table appears twice" if duplicate else "invalid TOML"
         reason += f", {position[1]}" if position else ""
         reason += "" if duplicate else _missing_quotes(text, str(error))
     except RecursionError:
-        reason = "its brackets are nested too deep"
+        reason = "its brackets are nested too deeply"
     except ValueError:  # a number with thousands of digits, or a date that no calendar has
         reason = "a number or a date in it is out of range"
     raise UsageError(f"{path}: cannot be read as a {noun}: {reason}")
@@ -114,7 +114,7 @@ def _missing_quotes(text: str, error: str) -> str:
     number = re.search(r"at line (\d+)", error)
     line = text.split("\n")[int(number[1]) - 1] if number else text.rpartition("\n")[2]
     bare = re.fullmatch(r"\s*([\w.-]{1,50}) *= *([\w@.:-]{1,50})\s*", line)
-    return f'; a text needs quotes: {bare[1]} = "{bare[2]}"' if bare else ""
+    return f'; strings need quotes: {bare[1]} = "{bare[2]}"' if bare else ""
 
 
 def refuse(path: Path | str, problems: Sequence[Problem]) -> None:
@@ -275,14 +275,14 @@ def _convert(key: str, value: Any, hint: Any) -> Any:
     if key.endswith("_s") and isinstance(value, str):
         seconds = durations.seconds(value)
         if seconds is None:
-            raise ValueError(f"needs seconds, or a length of time as in {durations.EXAMPLES}, not {value!r}")
+            raise ValueError(f"must be a number of seconds or a duration such as {durations.EXAMPLES}, not {value!r}")
         return seconds
     if _is_huge(value):
         raise ValueError("a number of over 100 digits is out of range")
     try:
         return msgspec.convert(value, hint)
     except (msgspec.ValidationError, UnicodeEncodeError):
-        raise ValueError(f"needs {_describe_type(without_none(hint))}, not {describe_value(value)}") from None
+        raise ValueError(f"must be {_describe_type(without_none(hint))}, not {describe_value(value)}") from None
 
 
 def _is_huge(value: Any) -> bool:
@@ -328,7 +328,7 @@ def out_of_range(table: msgspec.Struct, at: str = "") -> list[Problem]:
 def _range_errors(value: Any, hint: Any) -> Iterator[str]:
     if get_origin(hint) is Annotated:
         ranges = [part for part in get_args(hint)[1:] if isinstance(part, msgspec.Meta)]
-        yield from (f"{_range(meta)}, not {value:g}" for meta in ranges if not _within(value, meta))
+        yield from (f"must be {_range(meta)}, not {value:g}" for meta in ranges if not _within(value, meta))
     elif isinstance(value, tuple) and get_origin(hint) is tuple:
         for part in value:
             yield from _range_errors(part, get_args(hint)[0])
@@ -348,23 +348,23 @@ def _within(value: float, meta: msgspec.Meta) -> bool:
 
 def _range(meta: msgspec.Meta) -> str:
     if meta.gt is not None:
-        return f"above {meta.gt}, at most {meta.le:.0f}"
+        return f"greater than {meta.gt} and at most {meta.le:.0f}"
     return f"from {meta.ge} to {meta.le:.0f}" if meta.le is not None else f"{meta.ge} or more"
 
 
 # ---- error messages --------------------------------------------------------------------------------------------------
 
 _SINGULAR = {int: "a whole number", float: "a number", str: "a string", bool: "true or false"}
-_PLURAL = {int: "whole numbers", float: "numbers", str: "strings", bool: "values true or false"}
+_PLURAL = {int: "whole numbers", float: "numbers", str: "strings", bool: "booleans"}
 
 
 def _unknown_key(key: str, hints: Mapping[str, Any]) -> str:
     if (synonym := synonyms.resolve(key, hints)) != key:
-        return f"this is the same key as {synonym}; give only one of them"
+        return f"this is another name for {synonym}, which is also set; remove one"
     tables = [name for name, hint in hints.items() if _is_table(hint) and key in hint.__struct_fields__]
     if tables:
-        return f"there is no such key; it belongs in {' or '.join(f'{name} = {{ {key} = ... }}' for name in tables)}"
-    return f"there is no such key{did_you_mean(key, hints)}"
+        return f"unknown key; it belongs in {' or '.join(f'{name} = {{ {key} = ... }}' for name in tables)}"
+    return f"unknown key{did_you_mean(key, hints)}"
 
 
 def _describe_type(hint: Any) -> str:
@@ -406,10 +406,10 @@ def describe_value(value: Any) -> str:
 def did_you_mean(word: str, choices: Collection[str]) -> str:
     """The closest of the choices, or else the first of them, as the end of a sentence that refuses `word`."""
     if not choices:
-        return " (there are none)"
+        return " (none are available)"
     close = difflib.get_close_matches(word, list(choices), n=1)
     more = f", and {len(choices) - LISTED_MAX} more" if len(choices) > LISTED_MAX else ""
-    return f" (did you mean {close[0]}?)" if close else f" (there are: {', '.join(list(choices)[:LISTED_MAX])}{more})"
+    return f" (did you mean {close[0]}?)" if close else f" (choose from: {', '.join(list(choices)[:LISTED_MAX])}{more})"
 
 
 # ---- line numbers, which tomllib does not report ---------------------------------------------------------------------

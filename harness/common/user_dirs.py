@@ -44,4 +44,4 @@ def _folder(find: Callable[[str], Path], name: str) -> Path:
     try:
         return find(name)
     except RuntimeError:
-        raise UsageError("you have no home directory", remedy="Set HOME.") from None
+        raise UsageError("cannot find your home directory", remedy="Set the HOME environment variable.") from None

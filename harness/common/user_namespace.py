@@ -21,7 +21,9 @@ def missing_ids() -> str:
     if os.geteuid() == 0 or all(_has_sub_ids(file, user) for file in ("/etc/subuid", "/etc/subgid")):
         return ""
     ranges = "--add-subuids 100000-165535 --add-subgids 100000-165535"
-    return f"{user} has no ids in /etc/subuid or /etc/subgid. To add them, run: sudo usermod {ranges} {user}"
+    return (
+        f"{user} has no subordinate IDs in /etc/subuid or /etc/subgid. To add them, run: sudo usermod {ranges} {user}"
+    )
 
 
 def _user_name() -> str:

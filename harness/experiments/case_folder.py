@@ -41,7 +41,7 @@ def write(case: Case, plan: Plan, schedule: Schedule, search: Path) -> Case:
     case = described(case, schedule, search / case.run)
     _, explanation = _violation((search / case.run).resolve(), case.guarantee)
     test = ""
-    with warn_on_error(f"{folder}: the test cannot be written"):
+    with warn_on_error(f"{folder}: cannot write the test"):
         test = str(pytest_file.write(plan, schedule, case, str(explanation), folder).relative_to(search))
     return replace(case, test=test)
 

@@ -113,7 +113,7 @@ class HostSearch:
         """The most runs that went side by side."""
         if any(record.program not in ("", self._program) for record in series.records):
             raise UsageError(
-                "its runs tested another system, or other settings",
+                "the runs in this folder tested a different system or different settings",
                 where=str(series.folder),
                 remedy="Choose another folder.",
             )
@@ -227,15 +227,15 @@ class HostSearch:
 
     def _describe(self, record: RunRecord, guarantee: str) -> str:
         schedule, violated = self._schedule_of(record), violated_alike(record, self._codes)
-        messages = {"violated": f"{guarantee} is broken", "held": f"{guarantee} holds", "unknown": "unknown"}
+        messages = {"violated": f"{guarantee} was violated", "held": f"{guarantee} held", "unknown": "inconclusive"}
         if guarantee not in violated:
-            messages["violated"] = f"{guarantee} is broken, but in another way"
+            messages["violated"] = f"{guarantee} was violated, but in a different way"
         if record.starved:
-            messages["unknown"] = "its hosts were starved, so it is no try"
+            messages["unknown"] = "not counted, because the hosts were short of CPU time"
         servers = f" on {schedule.servers} servers" if schedule.servers != self._original.servers else ""
         others = join_with_and([name for name in violated if name != guarantee])
         label = f"run {len(self._runs)}, {plural(len(schedule.faults), 'fault')}{servers}"
-        return f"{label}: {messages[record.outcome(guarantee)]}" + (f"; it broke {others}" if others else "")
+        return f"{label}: {messages[record.outcome(guarantee)]}" + (f"; the run violated {others}" if others else "")
 
     def _plan_for(self, schedule: Schedule) -> Plan:
         """The plan, with fewer hosts if the schedule has fewer servers than the original."""
@@ -433,7 +433,7 @@ def shrink_on_hosts(
         HarnessError: A fault could not be undone.
     """
     if not _is_for_search(out):
-        raise UsageError(f"{out}: it is not empty", remedy="Choose another folder.")
+        raise UsageError(f"{out}: the folder is not empty", remedy="Choose another folder.")
     with Series(out, "search", progress, trust, effort.jobs) as series:
         search = HostSearch(plan, schedule, guarantees, suspects, series, effort, progress.log)
         try:
@@ -444,14 +444,14 @@ def shrink_on_hosts(
             result = search.save(interrupted=True)
             if not result.failing:
                 raise
-            progress.announce("interrupted: the smallest case so far is saved")
+            progress.announce("interrupted; the smallest case found so far was saved")
     if not result.failing:
-        often = "again" if effort.failures == 1 else f"{effort.failures} times"
-        starved = f"; the hosts were starved in {search.starved_runs} of them" if search.starved_runs else ""
+        often = "" if effort.failures == 1 else f" {effort.failures} times"
+        starved = f"; the hosts were short of CPU time in {search.starved_runs} of them" if search.starved_runs else ""
         raise NotReproduced(
-            f"{plural(len(schedule.faults), 'fault')} did not break {guarantees[0]} {often} in "
-            f"{plural(result.runs, 'run')}{starved}",
-            remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
+            f"could not reproduce the {guarantees[0]} violation{often} with {plural(len(schedule.faults), 'fault')} "
+            f"in {plural(result.runs, 'run')}{starved}",
+            remedy="To keep trying, rerun with the same --out and increase --tries, --runs or --budget.",
         )
     return result
 
@@ -478,4 +478,4 @@ def _parsed(text: str, folder: Path) -> Schedule:
     try:
         return parse(text)
     except ScheduleError as error:
-        raise UsageError(f"{folder / JOURNAL}: it is damaged, so choose another folder: {error}") from None
+        raise UsageError(f"{folder / JOURNAL}: the file is corrupt, so choose another folder: {error}") from None

@@ -99,14 +99,16 @@ def check_host(
     with Remote(name, ssh_config, ssh=ssh) as remote:
         try:
             remote.connect()
-            report.findings.append(HostFinding("fine", "SSH connects, and the host key is the known one"))
+            report.findings.append(HostFinding("fine", "SSH connects, and the host key matches"))
             _inspect(remote, report, directory)
         except HostError as error:
             what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
             report.findings.append(HostFinding("unusable", what, error.texts["remedy"]))
         except (ValueError, LookupError, TypeError) as error:
-            remedy = "See that python3 prints nothing of its own there (sitecustomize, usercustomize)."
-            report.findings.append(HostFinding("unusable", f"its answer cannot be read: {error}", remedy))
+            remedy = (
+                "Make sure that python3 prints nothing at startup on the host (check sitecustomize and usercustomize)."
+            )
+            report.findings.append(HostFinding("unusable", f"cannot parse the host's reply: {error}", remedy))
         except UsageError as error:
             report.findings.append(HostFinding("unusable", error.problem, error.texts["remedy"]))
     return report
@@ -118,17 +120,21 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
 
     remote.measure()
     if remote.slowness > 1:
-        add("fine", f"it is slow, so its deadlines are {remote.slowness:g} times as long")
+        add("fine", f"the host is slow, so its timeouts are multiplied by {remote.slowness:g}")
     sudo = privileges.privilege_of(remote)
-    add("fine", "sudo without a password" if sudo else "root")
+    add("fine", "passwordless sudo" if sudo else "root")
 
     version_command = f"{sudo}python3 -c 'import sys; print(*sys.version_info[:3])'"
     version = remote.run(version_command, check=False, idempotent=True)
     numbers = tuple(int(part) for part in version.text.split()) if version.status == 0 else ()
     if numbers < PYTHON_MIN:
-        installed = "Python " + ".".join(map(str, numbers)) if numbers else "no python3"
+        installed = "Python " + ".".join(map(str, numbers)) if numbers else "python3 is missing"
         needed = ".".join(map(str, PYTHON_MIN))
-        add("unusable", f"{installed}; {needed} or later is needed", "Install it (Debian: apt-get install python3).")
+        add(
+            "unusable",
+            f"{installed}; Python {needed} or later is required",
+            "Install Python on the host (Debian: apt-get install python3).",
+        )
         return
     add("fine", "Python " + ".".join(map(str, numbers)))
 
@@ -139,11 +145,11 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
     _read_probe(json.loads(answer.stdout), report, directory, add)
     if report.usable:
         privileges.rehearse(remote, sudo, directory)
-        add("fine", f"a run can keep its files in {directory}")
+        add("fine", f"runs can store their files in {directory}")
     _measure_clock(remote, report, add)
     sessions = remote.count_sessions(SESSIONS_MAX)
     if sessions < SESSIONS_MAX:
-        remedy = f"Set MaxSessions to 10 in the host's sshd_config ({SESSIONS_MAX} at least)."
+        remedy = f"Set MaxSessions to 10 in the host's sshd_config (Onethrone needs at least {SESSIONS_MAX})."
         add("lacking", f"sshd allows only {plural(sessions, 'session')} at once", remedy)
     else:
         add("fine", f"sshd allows {SESSIONS_MAX} sessions at once")
@@ -152,7 +158,10 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
 def _remedy(backend: Backend, reason: str) -> str:
     """What to do about a host that lacks the back end for this reason."""
     if backend.privilege and ("not permitted" in reason or not backend.remedy):
-        return f"Root lacks a capability on the host; in a container: --cap-add {backend.privilege}."
+        return (
+            "Root is missing a Linux capability on this host. If it is a container, start it with --cap-add "
+            f"{backend.privilege}."
+        )
     return backend.remedy
 
 
@@ -171,28 +180,32 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
         elif backend and fault_types:
             while report.capabilities.get(backend.builds_on):
                 backend = BACKENDS[backend.builds_on]
-            add("lacking", f"no {capability} ({reason}): rules out {', '.join(fault_types)}", _remedy(backend, reason))
+            add(
+                "lacking",
+                f"{capability} is not available ({reason}), which rules out {', '.join(fault_types)}",
+                _remedy(backend, reason),
+            )
         else:
-            add("fine", f"no {capability} ({reason}), which no fault needs")
+            add("fine", f"{capability} is not available ({reason}), but no fault needs it")
     clock_problem = clock_permission.obstacle(facts)
     add(
         "fine",
-        f"no fault can set its clock ({clock_problem})"
+        f"faults cannot set the host's clock ({clock_problem})"
         if clock_problem
-        else "its clock can be set (--allow-host-clock)",
+        else "faults can set the host's clock (with --allow-host-clock)",
     )
     for tool, package in _PACKAGES.items():
         if not facts["tools"][tool]:
-            add("lacking", f"there is no {tool}", f"Install it (Debian: apt-get install {package}).")
+            add("lacking", f"{tool} is not installed", f"Install it (Debian: apt-get install {package}).")
     free = facts["disk_free_bytes"]
     if not facts["disk_writable"]:
-        remedy = "Its file system is read-only, or belongs to somebody else."
-        add("unusable", f"{directory} cannot be written", remedy)
+        remedy = "The file system is read-only, or the directory belongs to another user."
+        add("unusable", f"{directory} is not writable", remedy)
     elif free < DISK_FREE_MIN_BYTES:
         level = "unusable" if free < DISK_NEEDED_BYTES else "lacking"
-        add(level, f"{free / 1e6:.0f} MB of disk are free at {directory}", "Make room there: 1 GB at least.")
+        add(level, f"only {free / 1e6:.0f} MB of disk space is free in {directory}", "Free up at least 1 GB there.")
     else:
-        add("fine", f"{free / 1e9:.1f} GB of disk are free")
+        add("fine", f"{free / 1e9:.1f} GB of disk space is free")
 
 
 def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None:
@@ -207,7 +220,9 @@ def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None
             line = process.read_line(deadline_s)
             took_ns = time.monotonic_ns() - began_ns
             if line is None:
-                raise HostError(remote.name, "the clock's reader ended", output=process.stderr)
+                raise HostError(
+                    remote.name, "the command that reads the host's clock exited early", output=process.stderr
+                )
             if best_ns is None or took_ns < best_ns:
                 best_ns = took_ns
                 report.clock_offset_ns = int(line) - (sent_ns + took_ns // 2)
@@ -217,9 +232,13 @@ def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None
     assert report.clock_offset_ns is not None
     assert report.clock_error_ns is not None
     offset_ms, error_ms = report.clock_offset_ns / 1e6, report.clock_error_ns / 1e6
-    text = f"its clock is {offset_ms:+.3f} ms off ours, give or take {error_ms:.3f} ms"
+    text = f"the clock offset from this machine is {offset_ms:+.3f} ms, give or take {error_ms:.3f} ms"
     if abs(report.clock_offset_ns) - report.clock_error_ns > CLOCK_OFFSET_MAX_NS:
-        add("lacking", text, "Reports allow for it; logs are easier to read with NTP on the host (Debian: chrony).")
+        add(
+            "lacking",
+            text,
+            "Reports correct for the offset, but logs are easier to read if the host runs NTP (Debian: chrony).",
+        )
     else:
         add("fine", text)
 
@@ -232,11 +251,14 @@ def render(reports: Sequence[HostReport], *, verbose: bool = False) -> str:
     alike: dict[tuple[str, ...], list[str]] = {}
     for report in reports:
         lacking = sum(finding.level == "lacking" for finding in report.findings)
-        state = "unusable" if not report.usable else f"usable, lacks {lacking}" if lacking else "fine"
+        state = (
+            "unusable" if not report.usable else f"usable, with {plural(lacking, 'limitation')}" if lacking else "fine"
+        )
         lines = [state]
         for finding in report.findings:
             if verbose or finding.level != "fine":
-                lines.append(f"  {finding.level:<9} {finding.what}")
+                label = "limited" if finding.level == "lacking" else finding.level
+                lines.append(f"  {label:<9} {finding.what}")
                 lines += [f"            {finding.remedy}"] if finding.remedy else []
         alike.setdefault(("" if report.usable else report.host, *lines), []).append(report.host)
     return "\n".join(f"{join_with_and(hosts)}: " + "\n".join(key[1:]) for key, hosts in alike.items())

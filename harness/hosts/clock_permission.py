@@ -17,18 +17,18 @@ from onethrone.nemesis.fault_types.backends import HOST_CLOCK
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.injector.capabilities import boot_id
 
-NOT_ALLOWED = "nobody allowed it (allow_host_clock)"
+NOT_ALLOWED = "setting the host's clock is not enabled (allow_host_clock)"
 """The reason in a host's capabilities.  Histories record it, so it is the same for commands and for Python."""
 HOW_TO_ALLOW = Message(
-    "add ", Option("allow_host_clock", True), ", or allow_host_clock = true under [hosts] in the plan"
+    "add ", Option("allow_host_clock", True), ", or set allow_host_clock = true under [hosts] in the plan"
 )
 
 
 def obstacle(facts: Mapping[str, Any]) -> str:
     """Why the clock of the host with these facts cannot be set; empty if it can."""
     if facts.get("boot_id") == boot_id():
-        return "its clock is this machine's, too"
-    return str(facts.get("own_clock", "the host did not report whether its clock is its own"))
+        return "the host shares its clock with this machine"
+    return str(facts.get("own_clock", "the host did not report whether it has its own clock"))
 
 
 def remedy(of_hosts: Iterable[Mapping[str, str]], fault_types: Iterable[str]) -> Text:

@@ -35,14 +35,14 @@ def fetch(remote: Remote, path: str, local: Path, deadline_s: float) -> None:
         _unpack(packed, local)
     except (OSError, tarfile.TarError, zlib.error, ValueError) as error:
         shutil.rmtree(local, ignore_errors=True)
-        raise HostError(remote.name, f"the copy of {path} cannot be kept in {local}: {error}") from None
+        raise HostError(remote.name, f"cannot save a copy of {path} in {local}: {error}") from None
 
 
 def _unpack(packed: bytes, local: Path) -> None:
     gzip = zlib.decompressobj(wbits=31)
     data = gzip.decompress(packed, ARCHIVE_MAX_BYTES)
     if gzip.unconsumed_tail:
-        raise ValueError("it is larger than the host reported")
+        raise ValueError("the archive is larger than the host reported")
     with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
         for member in archive:
             name = member.name.removeprefix("./")

@@ -186,14 +186,14 @@ class HostClock:
         """Our time of the host's, which may be wrong by `error_ns` itself, and its error bound.  Raises TimeUnknown."""
         with self._lock:
             if not self._earliest or not self._latest:
-                raise TimeUnknown("a time of a host was to be mapped before anything was received from the host")
+                raise TimeUnknown("cannot convert a host's timestamp before the host has sent anything")
             first, last = self._earliest[0][0], self._latest[-1][0]
             if host_ns + error_ns < first:
                 raise TimeUnknown(
-                    f"its time is {(first - host_ns) / 1e9:.3f} s before the controller's first contact with the host"
+                    f"the timestamp is {(first - host_ns) / 1e9:.3f} s before the controller first contacted the host"
                 )
             if host_ns - error_ns > last:
-                raise TimeUnknown(f"its time is {(host_ns - last) / 1e9:.3f} s after it was read")
+                raise TimeUnknown(f"the timestamp is {(host_ns - last) / 1e9:.3f} s later than the moment it was read")
             begin, end = max(host_ns - error_ns, first), min(host_ns + error_ns, last)
             floor = self._earliest[bisect_right(self._earliest, begin, key=_stamp) - 1][1] + begin * _SLOW
             ceiling = self._latest[bisect_left(self._latest, end, key=_stamp)][1] + end * _SLOW
@@ -205,7 +205,7 @@ class HostClock:
         """The host's time of ours, now or soon: an estimate, from the shortest of the last exchanges."""
         with self._lock:
             if not self._exchanges:
-                raise TimeUnknown("a time of a host was asked for before anything was received from the host")
+                raise TimeUnknown("cannot estimate a host's time before the host has sent anything")
             return controller_ns + min(self._exchanges, key=lambda exchange: exchange.transit_ns).ahead
 
     def ahead_ns(self) -> int:
@@ -261,6 +261,6 @@ class WallClock:
             if begin <= end:
                 matches.append((begin, end))
         if not matches:
-            raise TimeUnknown("its timestamp matches no time that the host's wall clock has shown since the run began")
+            raise TimeUnknown("the timestamp matches no time that the host's wall clock has shown since the run began")
         begin, end = min(matches)[0], max(end for _, end in matches)
         return (begin + end) // 2, (end - begin + 1) // 2

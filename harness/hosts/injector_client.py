@@ -201,7 +201,9 @@ class Injector:
         except HostError as error:
             if error.status is None or not error.output:
                 raise
-            raise HostError(self.host, f"its injector did not start: {error.output}", status=error.status) from None
+            raise HostError(
+                self.host, f"the fault injector did not start: {error.output}", status=error.status
+            ) from None
 
     def restart(self, archive: bytes, streams: Mapping[str, tuple[int, int]], deadline_s: float = 60.0) -> None:
         """The host rebooted while it was `offline`: start a new daemon there, and attach to it.
@@ -225,7 +227,9 @@ class Injector:
         until = time.monotonic() + deadline_s
         while not self.request("ping", 2.0).ok:
             if self.lost or time.monotonic() > until:
-                raise HostError(self.host, self.lost or f"its new injector did not answer within {deadline_s:g} s")
+                raise HostError(
+                    self.host, self.lost or f"the restarted fault injector did not answer within {deadline_s:g} s"
+                )
 
     def close(self) -> None:
         """Close the channel.  The daemon heals the host after `heal_after_s`."""
@@ -236,7 +240,7 @@ class Injector:
         if self._reader is not None and self._reader is not threading.current_thread():
             self._reader.join(timeout=CLOSE_S)
         self._deliveries.wait_for(self._deliveries.added, CLOSE_S)
-        self.give_up("the controller has left")
+        self.give_up("the controller has disconnected")
 
     def shutdown(self, deadline_s: float = 30.0) -> Answer:
         """Undo every fault, stop the servers, and end the daemon."""
@@ -276,7 +280,7 @@ class Injector:
         with self._lock:
             self._pending.pop(pending.number, None)
         self._deliveries.wait_for(pending.deliveries_before, pending.answered_at + CATCH_UP_S - time.monotonic())
-        reason = f'no answer to "{pending.do}" in time'
+        reason = f'the request "{pending.do}" timed out'
         return pending.answer or Answer(False, error=reason, unknown=True, host=self.host)
 
     def ping(self) -> None:
@@ -347,7 +351,7 @@ class Injector:
         try:
             process.send_line(pending.line, self._deadlines.blocking(SEND_DEADLINE_S))
         except HostError as error:
-            LOG.info("%s: a request waits for a new channel: %s", self.host, error)
+            LOG.info("%s: a request is waiting for the SSH channel to reconnect: %s", self.host, error)
             process.close()
 
     def _attach(self, deadline_s: float) -> None:
@@ -367,7 +371,7 @@ class Injector:
             while not hello.answered.is_set():
                 line = process.read_line(max(0.001, until - time.monotonic()))
                 if line is None:
-                    raise HostError(self.host, f"the injector cannot be reached: {process.stderr or 'it is gone'}")
+                    raise HostError(self.host, f"cannot reach the fault injector: {process.stderr or 'it has exited'}")
                 self._on_message(line)
             if hello.answer is not None:
                 hello.answer.expect()
@@ -397,8 +401,8 @@ class Injector:
             self._on_failure(error)
 
     def _on_failure(self, error: Exception) -> None:
-        LOG.error("%s: its messages cannot be read", self.host, exc_info=error)
-        self.give_up(f"the controller could not read its messages any more: {describe_unexpected(error)}")
+        LOG.error("%s: cannot read the injector's messages", self.host, exc_info=error)
+        self.give_up(f"the controller can no longer read the injector's messages: {describe_unexpected(error)}")
 
     def _read_loop(self) -> None:
         silent_ns = int(self._deadlines.blocking(max(4 * HEARTBEAT_S, min(10.0, self._heal_after_s / 3))) * 1e9)
@@ -448,7 +452,7 @@ class Injector:
                 self._closing.wait(pause_s)
                 pause_s = min(1.0, 2 * pause_s)
             else:
-                LOG.warning("%s: there is a new channel", self.host)
+                LOG.warning("%s: reconnected to the injector", self.host)
                 return True
         return False
 
@@ -490,7 +494,7 @@ class Injector:
         elif "stream" in message:
             self._on_stream(message)
         elif message.get("id") is None:
-            LOG.error("%s: the injector did not understand: %s", self.host, message.get("error"))
+            LOG.error("%s: the injector did not understand a request: %s", self.host, message.get("error"))
         else:
             self._on_answer(message, received)
 
@@ -502,7 +506,7 @@ class Injector:
         if push["offset"] < expected:
             return
         if push["offset"] > expected:
-            raise HostError(self.host, f"{stream} leaps from {expected} to {push['offset']}")
+            raise HostError(self.host, f"the stream {stream} has a gap from byte {expected} to byte {push['offset']}")
         with self._lock:
             self._streams[stream] = (path, push["next"])
         self._deliveries.add(partial(self._deliver_push, push))

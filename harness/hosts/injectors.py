@@ -100,7 +100,11 @@ class Injectors(Mapping[str, Injector]):
         """
         self._stopping.set()
         started = {host: injector for host, injector in self.items() if injector.clock.known}
-        answers = {host: Answer(False, error="it did not start", host=host) for host in self if host not in started}
+        answers = {
+            host: Answer(False, error="the fault injector did not start", host=host)
+            for host in self
+            if host not in started
+        }
         results = signals.thread_map(lambda injector: injector.shutdown(deadline_s), started.values())
         answers |= zip(started, results, strict=True)
         if self._heartbeat.ident is not None:
@@ -161,5 +165,5 @@ class Injectors(Mapping[str, Injector]):
                 try:
                     injector.ping()
                 except Exception as error:  # the others' heartbeats depend on this thread
-                    LOG.exception("%s: no heartbeat", injector.host)
-                    injector.give_up(f"no heartbeat could be sent to it: {describe_unexpected(error)}")
+                    LOG.exception("%s: cannot send a heartbeat", injector.host)
+                    injector.give_up(f"cannot send a heartbeat to the injector: {describe_unexpected(error)}")

@@ -37,7 +37,7 @@ def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str
         outcome: dict[str, dict[str, str]] = json.loads(output.splitlines()[-1])
         outcome["gone"] |= {f"programs/{tree}": "" for tree in ProgramStore(remote, privilege, directory).clean()}
     except (ValueError, LookupError, TypeError) as error:
-        raise HostError(remote.name, f"its answer cannot be read: {error}") from None
+        raise HostError(remote.name, f"cannot parse the host's reply: {error}") from None
     finally:
         folder.remove()
     return outcome

@@ -51,12 +51,12 @@ def privilege_of(remote: Remote) -> str:
         return SUDO
     problem, remedy = f'sudo says "{"; ".join(lines)[:_QUOTED_CHARS_MAX]}"', _NOPASSWD
     if result.status == 0:
-        problem = f"sudo makes the user {lines[-1]}, not root"
+        problem = f"sudo switches to user {lines[-1]} instead of root"
     elif result.status == 127:
-        problem, remedy = f"there is no sudo ({lines[-1]})", _INSTALL
+        problem, remedy = f"sudo is not installed ({lines[-1]})", _INSTALL
     elif "tty" in result.text:
         remedy = _NO_TERMINAL
-    raise HostError(remote.name, f"neither root nor sudo without a password: {problem}", remedy=remedy)
+    raise HostError(remote.name, f"the login user is not root and has no passwordless sudo: {problem}", remedy=remedy)
 
 
 _INSTALL = "Install sudo on the host (Debian: apt-get install sudo), or log in as root."
@@ -86,8 +86,8 @@ class SharedFolder:
         if self._remote.run(f"test -x {quoted} && test -w {quoted}", check=False, idempotent=True).status != 0:
             raise HostError(
                 self._remote.name,
-                f"{self.path} cannot be used by the login user: a folder above it is closed",
-                remedy="Open it (chmod a+x), or choose another one: [hosts] directory in the plan.",
+                f"the login user cannot access {self.path}, because it may not enter a parent directory",
+                remedy=("Run chmod a+x on the parent directory, or set another `directory` under [hosts] in the plan."),
             )
 
     def chown_to_login(self) -> None:

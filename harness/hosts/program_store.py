@@ -96,9 +96,11 @@ class ProgramStore:
             output = self._folder.run(f'python3 -I - "$1" {request}', Path(programs_on_host.__file__).read_bytes())
             return msgspec.json.decode(output, type=answer_type)
         except msgspec.DecodeError as error:
-            raise HostError(self._host, f"its answer about programs cannot be read: {error}") from None
+            raise HostError(
+                self._host, f"cannot parse the host's reply about its installed programs: {error}"
+            ) from None
         except HostError as error:
             if error.status is None:
                 raise
             reason = error.output.rpartition("\n")[2]
-            raise HostError(self._host, f"programs cannot be installed in {self.path}: {reason}") from None
+            raise HostError(self._host, f"cannot install programs in {self.path}: {reason}") from None

@@ -60,11 +60,14 @@ SHOWN_MAX = 40
 ANY = "0.0.0.0"
 
 NAME_ADDRESSES = (
-    "Name the addresses by which the hosts reach each other in a plan: "
-    '[hosts] network = "10.99.0.0/24", or one for each host, as in addresses = { n1 = "10.99.0.1" }.'
+    "In a plan, specify the addresses that the hosts use to reach each other: either [hosts] network = "
+    '"10.99.0.0/24", or one address per host, as in addresses = { n1 = "10.99.0.1" }.'
 )
 OPEN_PORTS = "Open these ports between the hosts (firewall, security group), or choose another network in the plan."
-FREE_PORTS = "End what listens there (`ss -lntup` on the host shows it), or give the system other ports."
+FREE_PORTS = (
+    "Stop the process that listens on the port (`ss -lntup` on the host shows it), or configure the system with "
+    "other ports."
+)
 
 INSTALL_IP = "Install iproute2 on the host (Debian: apt-get install iproute2)."
 
@@ -101,17 +104,17 @@ class Reachability:
             where = ", ".join(f"{name} at {addresses[0]}" for name, addresses in self.addresses.items())
             if len(self.addresses) < 2:
                 unique = f"{where} is the only usable host" if where else "no host is usable"
-                return f"between the hosts: not checked\n  {unique}"
-            return f"between the hosts: fine ({where})"
+                return f"network between the hosts: not checked\n  {unique}"
+            return f"network between the hosts: fine ({where})"
         lines = [f"  unusable  {sentence}" for sentence in self.shown()]
         return "\n".join(
-            ["between the hosts: unusable", *lines, *(f"            {remedy}" for remedy in self.remedies)]
+            ["network between the hosts: unusable", *lines, *(f"            {remedy}" for remedy in self.remedies)]
         )
 
     def shown(self) -> list[str]:
         """One sentence for each problem, up to `SHOWN_MAX`."""
         sentences, more = [problem.what for problem in self.problems], len(self.problems) - SHOWN_MAX
-        return sentences if more <= 1 else [*sentences[:SHOWN_MAX], f"and {more} more problems like these"]
+        return sentences if more <= 1 else [*sentences[:SHOWN_MAX], f"and {more} more similar problems"]
 
 
 def probe(
@@ -180,7 +183,7 @@ def own_addresses(remote: Remote) -> tuple[str, ...]:
         ]
     except (ValueError, KeyError, TypeError, AttributeError):
         reply = (result.stderr or result.stdout)[:2000].decode(errors="replace").strip()
-        what = "`ip -json address show up` did not list its addresses"
+        what = "`ip -json address show up` did not list the host's addresses"
         raise HostError(remote.name, what, output=reply, remedy=INSTALL_IP) from None
     return tuple(address for _, address in sorted(ranked, key=lambda entry: entry[0]))
 
@@ -190,11 +193,11 @@ def _candidates(
 ) -> tuple[tuple[str, ...], str]:
     """The host's candidates, or none and the reason."""
     addresses = list(own[name])
-    summary = f"it has {join_names(addresses)}" if addresses else "it has none that another host could reach"
+    summary = f"it has {join_names(addresses)}" if addresses else "it has no address that another host could reach"
     if name in planned:
         within = [planned[name]]
         if planned[name] not in addresses:
-            return (), f"{name} does not have the address {planned[name]}, which the plan gives it; {summary}"
+            return (), f"{name} does not have the address {planned[name]} that the plan specifies; {summary}"
     elif network:
         within = [
             candidate
@@ -209,8 +212,8 @@ def _candidates(
         within = addresses
     unique = [candidate for candidate in within if not _owners(candidate, own, name)]
     if not unique:
-        why = [f"{candidate} is also that of {join_names(_owners(candidate, own, name))}" for candidate in within]
-        return (), f"{name} has no address of its own: {'; '.join(why) or summary}"
+        why = [f"{candidate} is also used by {join_names(_owners(candidate, own, name))}" for candidate in within]
+        return (), f"{name} has no unique address: {'; '.join(why) or summary}"
     ssh_addresses = _resolved(read_settings(name, hosts.ssh_config)["hostname"][0])
     ordered = sorted(
         unique, key=lambda candidate: (candidate not in ssh_addresses, ":" in candidate, unique.index(candidate))
@@ -395,19 +398,21 @@ def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
         why = error.problem
     else:
         why = f"{error.message} ({error.output.splitlines()[-1]})" if error.output else error.message
-    return ReachabilityProblem(f"{name} could not be tried: {why}", name, error.remedy)
+    return ReachabilityProblem(f"could not test the network of {name}: {why}", name, error.remedy)
 
 
 def _cannot_listen(listener: _Listener, code: int) -> ReachabilityProblem:
     where = "" if listener.address == ANY else f" at {listener.address}"
     if code == reachability_on_host.LINGERING:
-        problem = f"{_describe_ports([listener.port])} of {listener.host} is still blocked by closed connections"
-        return ReachabilityProblem(problem, listener.host, "Wait for a minute, until the kernel has forgotten them.")
+        problem = (
+            f"{_describe_ports([listener.port])} on {listener.host} is still blocked by recently closed connections"
+        )
+        return ReachabilityProblem(problem, listener.host, "Wait about a minute for the kernel to release them.")
     if code == errno.EADDRINUSE:
         return ReachabilityProblem(
-            f"{_describe_ports([listener.port])} of {listener.host} is in use{where}", listener.host, FREE_PORTS
+            f"{_describe_ports([listener.port])} on {listener.host} is in use{where}", listener.host, FREE_PORTS
         )
-    why = os.strerror(code).lower() if code > 0 else "it is not an address"
+    why = os.strerror(code).lower() if code > 0 else "invalid address"
     return ReachabilityProblem(
         f"{listener.host} cannot listen{where} on {_describe_ports([listener.port])}: {why}",
         listener.host,
@@ -448,12 +453,12 @@ class _Probe:
         self._process.send_line(json.dumps(request).encode())
         line = self._process.read_line(deadline_s)
         if line is None:
-            raise HostError(self._remote.name, "the probe ended early", output=self._process.stderr)
+            raise HostError(self._remote.name, "the network probe exited early", output=self._process.stderr)
         try:
             reply: dict[str, Any] = json.loads(line)
         except ValueError:
             shown = line[:ANSWER_SHOWN_BYTES].decode(errors="replace")
-            raise HostError(self._remote.name, "the probe's answer cannot be read", output=shown) from None
+            raise HostError(self._remote.name, "cannot parse the network probe's reply", output=shown) from None
         return reply
 
     def release_ports(self) -> None:

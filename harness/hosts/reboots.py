@@ -79,7 +79,7 @@ def await_boot(remote: Remote, folder: SharedFolder, path: str, tails: str = "")
             return int(lines), int(size)
         except UNREACHABLE as error:
             if time.monotonic() > until:
-                raise HostError(remote.name, f"it has power, and cannot be used: {error}") from None
+                raise HostError(remote.name, f"the host was powered on, but is still unusable: {error}") from None
             time.sleep(1.0)
 
 

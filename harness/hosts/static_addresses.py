@@ -31,8 +31,11 @@ def assign(remotes: Mapping[str, Remote], static: Mapping[str, Sequence[str]]) -
     for address in every:
         if address.startswith((f"{NETWORK}.", "127.", "0.")) or every.count(address) > 1:
             raise UsageError(
-                f"the static address {address} is taken",
-                remedy=f"Give each container an address of its own, outside loopback and the lab's {NETWORK}.0/24.",
+                f"the static address {address} is reserved or used twice",
+                remedy=(
+                    "Give each container its own address, outside the loopback range and the lab's network "
+                    f"{NETWORK}.0/24."
+                ),
             )
 
     def configure(host: str) -> None:

@@ -43,17 +43,28 @@ def _nothing_understood(splitter: LogSplitter, formats: Sequence[LogFormat], par
     where = facts.file.path + (" and the other logs" if len(splitter.files) > 1 else "")
     sample = f"; the first line is {facts.sample!r}" if facts.sample else ""
     if parts:
-        problem = f"this is a log of {parts[0].log_format.title}, but no line is about an election"
-        return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
+        problem = f"this is a log from {parts[0].log_format.title}, but it has no lines about leader election"
+        return UsageError(
+            problem,
+            where=where,
+            remedy="Import logs that cover the time of the incident and were written at log level info.",
+        )
     if splitter.undated.total() and not splitter.parts:
-        remedy = "Remove what stands before the times, or get the log with them, as with `docker logs --timestamps`."
-        return UsageError(f"no line has a timestamp at its start{sample}", where=where, remedy=remedy)
-    systems = formats[0].title if len(formats) == 1 else "a known system"
-    known = "" if len(formats) == 1 else f"The known systems are {join_with_and([known.name for known in formats])}. "
-    advice = Message(
-        f"{known}For another system, write its patterns into a file, and give ", Option("system"), " FILE.toml."
+        remedy = (
+            "Remove any prefix before the timestamps, or collect the log again with timestamps, for example with "
+            "`docker logs --timestamps`."
+        )
+        return UsageError(f"no line starts with a timestamp{sample}", where=where, remedy=remedy)
+    systems = formats[0].title if len(formats) == 1 else "any supported system"
+    known = (
+        "" if len(formats) == 1 else f"The supported systems are {join_with_and([known.name for known in formats])}. "
     )
-    return UsageError(f"no line is about an election of {systems}{sample}", where=where, remedy=advice)
+    advice = Message(
+        f"{known}For any other system, describe its log patterns in a system file and pass ",
+        Option("system"),
+        " FILE.toml.",
+    )
+    return UsageError(f"found no lines about leader election from {systems}{sample}", where=where, remedy=advice)
 
 
 def _origin(is_lacking: bool, is_given: bool) -> Literal["stated", "given", "assumed"]:
@@ -78,15 +89,17 @@ def _file(facts: FileFacts, splitter: LogSplitter, ensemble: Ensemble) -> Import
     counts[UNDATED] = splitter.undated[system.name, facts]
     notes = list(facts.file.notes)
     others = _other_systems(facts, splitter.parts, system, is_shared=bool(hosts))
-    notes += [f"has lines of {other.title}; import them with --system {other.name}" for other in others]
+    notes += [
+        f"contains lines from {other.title}; to import those lines, pass --system {other.name}" for other in others
+    ]
     rest = f"of {others[0].title}" if len(others) == 1 else "of other programs" if hosts or others else UNRECOGNIZED
     counts[rest] = facts.records - counts.total()
     for path in dict.fromkeys(better.log.files[0].path for part in hosts for better in ensemble.covered[part]):
-        notes.append(f"where {path} covers the same time of the same server, that file was used")
+        notes.append(f"overlaps with {path} for the same server, so that file was used for the overlapping period")
     if uncertain := sum(part.uncertain for part in hosts if len(hosts) > 1):
         notes.append(
-            f"its servers are interleaved, and {plural(uncertain, 'state')} may be the wrong server's; "
-            "give a file for each server, or lines that begin with its name"
+            f"lines from several servers are interleaved, so {plural(uncertain, 'state change')} may be attributed to "
+            "the wrong server; use one file per server, or prefix each line with the server's name"
         )
     account = facts.file.account
     counts.update(account.skipped)
@@ -125,19 +138,26 @@ def assumptions(
     used = [account for account in accounts if account.servers]
     if paths := [account.path for account in used if account.year == "assumed"]:
         year = calendar.format(start_ns)[:4]
-        stated = f"Times without a year are taken to be in {year}, as another line states."
-        guessed = f"{_subject(paths, used)} no year, so it is taken as {year}."
-        yield f"{stated if calendar.is_year_stated else guessed} Give --year if that is wrong."
+        stated = f"Timestamps without a year are assumed to be in {year}, because another line mentions that year."
+        guessed = f"{_subject(paths, used)} no year, so {year} is assumed."
+        yield f"{stated if calendar.is_year_stated else guessed} Pass --year if that is wrong."
     if paths := [account.path for account in used if account.zone == "assumed"]:
-        yield f"{_subject(paths, used)} no time zone, so the times are taken as UTC. Give --zone if they are not."
+        yield f"{_subject(paths, used)} no time zone, so UTC is assumed. Pass --zone if that is wrong."
     if len(ensemble.clusters) > 1:
-        yield f"The logs are from {len(ensemble.clusters)} clusters, by their ids. Each is judged as its own group."
+        yield (
+            f"The logs contain {len(ensemble.clusters)} different cluster IDs. Each cluster is checked as a separate "
+            "group."
+        )
     elif len(ensemble.logged) > 1 and not all(any(t.cluster for t in server.parts) for server in ensemble.logged):
-        yield f"All logs are taken to be from one cluster{', and its failovers from one shard' * ensemble.is_sharded}."
+        shard = ", and all failovers from one shard" if ensemble.is_sharded else ""
+        yield f"All logs are assumed to come from one cluster{shard}."
     for name in dict.fromkeys(part.log.name for server in ensemble.logged for part in server.parts):
         hosts = [server.host for server in ensemble.logged if any(part.log.name == name for part in server.parts)]
         if name and len(hosts) > 1:
-            yield f"The log that you called {_encodable(name)} has lines of several servers: {join_with_and(hosts)}."
+            yield (
+                f"The log that you named {_encodable(name)} contains lines from several servers: "
+                f"{join_with_and(hosts)}."
+            )
 
 
 def caveats(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Iterator[str]:
@@ -148,19 +168,29 @@ def caveats(imported: Imported, ensemble: Ensemble, calendar: Calendar) -> Itera
         others = [spans[other.host] for other in ensemble.logged if other is not server]
         apart_ns = min((max(first - until, since - last) for first, last in others), default=0)
         if apart_ns > ZONE_STEP_NS and not imported.clocks[server.host].is_bounded:
-            yield f"The log of {server.host} is taken to be from another time than the rest. Or is it in another zone?"
+            yield (
+                f"The log of {server.host} seems to cover a different period than the other logs. Check whether it "
+                "uses a different time zone."
+            )
         if step := next(filter(None, (part.went_back for part in server.parts)), None):
             yield (
-                f"The log of {server.host} goes back from {calendar.format(step[0])} to {calendar.format(step[1])}, "
-                "so times and gaps around then may be wrong. If summer time ended, give --zone."
+                f"The timestamps in the log of {server.host} jump back from {calendar.format(step[0])} to "
+                f"{calendar.format(step[1])}, so times and durations around that point may be wrong. If daylight "
+                "saving time ended then, pass --zone."
             )
         own = (name for part in server.parts for names, is_self in part.aliases.items() if is_self for name in names)
         addresses = list(dict.fromkeys(match[0] for match in map(_ADDRESS.match, own) if match))
         if len(addresses) > 1:
-            yield f"{server.host} is taken to be one server that had several addresses: {join_with_and(addresses[:5])}."
+            yield (
+                f"{server.host} is assumed to be one server that had several addresses: {join_with_and(addresses[:5])}."
+            )
 
 
 def _subject(paths: Sequence[str], used: Sequence[ImportedFile]) -> str:
     if len(paths) == 1:
-        return f"{paths[0]} states" if len(used) > 1 else "The log states"
-    return "The logs state" if len(paths) == len(used) else f"{len(paths)} of the files state"
+        return f"The timestamps in {paths[0]} have" if len(used) > 1 else "The timestamps in the log have"
+    return (
+        "The timestamps in the logs have"
+        if len(paths) == len(used)
+        else f"The timestamps in {len(paths)} of the files have"
+    )

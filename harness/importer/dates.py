@@ -48,8 +48,8 @@ def parse_zone(text: str) -> tuple[str, tzinfo]:
     try:
         return text, ZoneInfo(text)
     except (KeyError, ValueError, OSError):
-        remedy = "Give a name such as Europe/Berlin, or an offset such as +02:00."
-        raise UsageError(f"{text!r} is not a time zone", where=Option("zone"), remedy=remedy) from None
+        remedy = "Use a name such as Europe/Berlin, or an offset such as +02:00."
+        raise UsageError(f"unknown time zone {text!r}", where=Option("zone"), remedy=remedy) from None
 
 
 def date_in(text: str, days: Collection[int]) -> Timestamp | None:
@@ -82,7 +82,7 @@ class Calendar:
 
     def __init__(self, zone: str | None = None, year: int | None = None) -> None:
         if year is not None and not YEAR_MIN <= year <= YEAR_MAX:
-            raise UsageError(f"{year} is not a year from {YEAR_MIN} to {YEAR_MAX}", where=Option("year"))
+            raise UsageError(f"the year must be between {YEAR_MIN} and {YEAR_MAX}, not {year}", where=Option("year"))
         self.zone_name, self._zone = ("", UTC) if zone is None else parse_zone(zone)
         self.year = year
         self.anchor_ns: int | None = None
@@ -122,8 +122,8 @@ class Calendar:
             moment = datetime.fromisoformat(text if has_day else f"{to_datetime(day_ns).date()} {text}")
             since_1970 = (moment if moment.tzinfo else moment.replace(tzinfo=self._zone)) - to_datetime(0)
         except (ValueError, OverflowError):
-            remedy = 'Write it as "2031-03-04 10:20", or as 10:20:30.'
-            raise UsageError(f"{text!r} is not a time", where=option, remedy=remedy) from None
+            remedy = 'Use a format such as "2031-03-04 10:20" or 10:20:30.'
+            raise UsageError(f"{text!r} is not a valid time", where=option, remedy=remedy) from None
         ns = since_1970 // timedelta(microseconds=1) * 1000
         return ns if has_day else ns + (day_ns - ns + DAY_NS // 2) // DAY_NS * DAY_NS
 

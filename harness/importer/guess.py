@@ -80,7 +80,7 @@ RETRY_MAX_S = 180.0
 _TIMED_OUT = ("partition", "pause", "dns", "slow-store", "refuse")
 """The faults that a system notices only after a timeout."""
 _LOST = (*CLOSED_KINDS, "peer-timeout", "peer-unresolved", "peer-lost")
-_ISOLATED = "kept running, but lost its peers"
+_ISOLATED = "kept running, but lost contact with its peers"
 _TIMEOUTS = ("peer-timeout", "leader-timeout", "lost-quorum")
 _OTHER_REASONS = (*CLOSED_KINDS, "peer-unresolved", "bad-certificate", "failure", "fatal")
 _DISK_FAULTS = {"disk-full": "disk-full", "disk-failed": "disk-failing"}
@@ -305,7 +305,7 @@ class _Logs:
         if removal := self._removal(host):
             stays = any(event.kind != "stopped" for event in _between(own, removal.at_s, removal.at_s + NOTICE_S)[-1:])
             how = {"removed": "running"} if stays else {}
-            yield Absence(host, removal.at_s, None, "remove-member", "was removed as a member", params=how)
+            yield Absence(host, removal.at_s, None, "remove-member", "was removed from the cluster", params=how)
         for gap in gaps:
             clue = gap.clues[0]
             fault_type = (
@@ -343,7 +343,7 @@ class _Logs:
             ends_s += [
                 gap.until / 1e9 for gap in self._gaps if gap.cause == "unresolved" and gap.clues[0].time / 1e9 in times
             ]
-            evidence = f'had a name that did not resolve: "{shorten(first.line, QUOTE_MAX)}"'
+            evidence = f'had a hostname that did not resolve: "{shorten(first.line, QUOTE_MAX)}"'
             host, until_s = hosts.pop() if len(hosts) == 1 else "A server", max([events[-1].at_s, *ends_s])
             yield Absence(host, first.at_s, until_s, "dns", evidence, params={"answer": answer})
 
@@ -362,7 +362,7 @@ class _Logs:
                     yield self._restart(host, stop, last, events[index : index + 20], version)
                 stop, version, is_misconfigured = None, event.detail or version, False
         if stop:
-            yield Absence(host, stop.at_s, None, "stop", "shut down, and did not start again")
+            yield Absence(host, stop.at_s, None, "stop", "shut down and did not restart")
 
     def _was_missed(self, host: str, start_s: float) -> bool:
         """Whether a server ran before the start with which its log begins: it led, or its connections broke."""
@@ -376,14 +376,16 @@ class _Logs:
     ) -> Absence:
         start = new_life[0]
         if stop:
-            absence = Absence(host, stop.at_s, start.at_s, "stop", "shut down, and started again")
+            absence = Absence(host, stop.at_s, start.at_s, "stop", "shut down and restarted")
         else:
             since_s = self._first_missed_s(host, last.at_s, start.at_s)
-            absence = Absence(host, since_s, start.at_s, "kill", "started again without having shut down")
+            absence = Absence(host, since_s, start.at_s, "kill", "restarted without a clean shutdown")
         if any(event.kind == "no-data" and event.at_s <= start.at_s + NOTICE_S for event in new_life):
             absence.type, absence.evidence = "wipe", f"{absence.evidence}, without its data"
         elif version and start.detail not in (None, version):
-            absence.evidence += f', as {start.detail} after {version}; try type = "upgrade" with a `version`'
+            absence.evidence += (
+                f', and changed from version {version} to {start.detail}; consider type = "upgrade" with a `version`'
+            )
         return absence
 
     def _first_missed_s(self, host: str, last_s: float, start_s: float) -> float:
@@ -409,23 +411,28 @@ class _Logs:
         if self._incident.is_about_primaries:
             until_s = gap.until / 1e9 if gap.is_same_leadership else None
             return Absence(
-                host, since_s, until_s, "kill", "stopped answering", ("pause", "partition"), is_uncertain=True
+                host, since_s, until_s, "kill", "stopped responding", ("pause", "partition"), is_uncertain=True
             )
         if gap.cause == "transferred":
-            return Absence(host, since_s, since_s + 1, "step-down", "handed the lead over")
+            return Absence(host, since_s, since_s + 1, "step-down", "transferred leadership to another server")
         if gap.clues and gap.clues[0].kind in ("silence", "lock-lost"):
             return _without_its_lock(gap)
         if gap.cause == "deposed" and not gap.began_earlier:
-            evidence = f"deposed {host} with a higher epoch, as a follower does that was cut off"
+            evidence = (
+                f"forced {host} to step down with a higher epoch, which is typical of a follower that was isolated"
+            )
             return Absence("Another server", since_s - 1, since_s, "partition", evidence, ("pause",), is_uncertain=True)
         events = [event for event in _between(self._own[host], since_s - NEAR_S) if event.kind != "leading"]
         if not events:
             absence = self._unseen(host, since_s, gap.cause in ("disconnected", "crashed"))
             absence.type = _NO_FAULT if gap.cause in ("unknown", "unresolved") else absence.type
             if gap.cause == "unreachable":
-                absence.evidence, absence.alternatives = "logged nothing, and the others lost it", ("kill", "pause")
+                absence.evidence, absence.alternatives = (
+                    "logged nothing, and the other servers lost contact with it",
+                    ("kill", "pause"),
+                )
             if gap.is_partial and absence.type == "partition":
-                absence.evidence += f". Or else {gap.seen_by[0]}, which saw that, was cut off"
+                absence.evidence += f". Alternatively, {gap.seen_by[0]}, which reported this, was the isolated server"
             return absence
         return self._by_own_log(gap, events)
 
@@ -473,7 +480,7 @@ class _Logs:
         if was_closed:
             evidence = "logged nothing, and connections to it were closed or refused"
             return Absence(host, since_s, next(back, None), "kill", evidence, ("stop", "refuse"))
-        evidence = "logged nothing, and the others heard nothing from it"
+        evidence = "logged nothing, and the other servers stopped hearing from it"
         return Absence(host, since_s, next(back, None), "partition", evidence, ("pause", "host-kill"))
 
     def _as_peer(self, host: str) -> Iterator[Absence]:
@@ -525,7 +532,7 @@ class _Logs:
         for before, event, after in zip(changes, changes[1:], [*changes[2:], None], strict=False):
             is_long = after is None or after.at_s - event.at_s > NEAR_S / 2
             if (before.kind, event.kind) == ("following", "looking") and is_long and self._was_led(event.at_s):
-                evidence = "lost a leader that the others kept"
+                evidence = "lost contact with the leader while the other servers did not"
                 kinds = {other.kind for other in _between(events, event.at_s - NOTICE_S, event.at_s + NEAR_S)}
                 is_shown = kinds.intersection(_TIMEOUTS) or (after and kinds.isdisjoint(_OTHER_REASONS))
                 if is_shown and kinds.isdisjoint(("peer-unresolved", "bad-certificate")):
@@ -544,7 +551,7 @@ def _without_its_lock(gap: Gap) -> Absence:
     if silence.kind != "silence":
         return Absence(silence.host, gap.since / 1e9, gap.until / 1e9, _NO_FAULT, "lost its lock")
     length_s, until_s = silence.duration_s or 0, silence.time / 1e9
-    evidence = f"logged nothing for {durations.text(length_s)}, and then had lost its lock"
+    evidence = f"logged nothing for {durations.text(length_s)}, and then found that it had lost its lock"
     absence = Absence(silence.host, until_s - length_s, until_s, "pause", evidence, ("cpu-throttle",), led=True)
     absence.moved_the_lead = gap.new_leader != silence.host
     return absence
@@ -558,7 +565,9 @@ def _paused_or_isolated(
     is_unclear = abs(alone_s - silent_s) < NEAR_S
     if silent_s <= max(alone_s, NEAR_S / 2):
         return Absence(host, since_s, back_s, "partition", _ISOLATED, ("pause",) if is_unclear else ())
-    evidence = f"logged nothing for {durations.text(silent_s)} after the others had lost it, and then resumed"
+    evidence = (
+        f"logged nothing for {durations.text(silent_s)} after the other servers lost contact with it, and then resumed"
+    )
     return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear else ())
 
 
@@ -594,9 +603,15 @@ def _between(events: list[LoggedEvent], since_s: float, until_s: float = math.in
 def _schedule(absences: list[Absence], worst_s: float, remark: str) -> str:
     """The text of the file.  If there are too many absences, it keeps those around the time `worst_s`."""
     nearest = sorted(absences, key=lambda absence: abs(absence.since_s - worst_s))[:FAULTS_MAX]
-    head = "A GUESS, made by `onethrone import`. Logs show symptoms, not faults: correct it from what you know."
+    head = (
+        "This schedule is a guess by `onethrone import`. Logs show symptoms rather than faults, so correct it with "
+        "what you know about the incident."
+    )
     if left_out := len(absences) - len(nearest):
-        head += f" It has the faults around the longest gap, and leaves out {plural(left_out, 'other')}."
+        head += (
+            " It contains only the faults around the longest leaderless period, and omits "
+            f"{plural(left_out, 'other fault')}."
+        )
     parts = [_comment(f"{head} {remark}")]
     earlier: list[Absence] = []
     for burst in _bursts(sorted(nearest, key=lambda absence: absence.since_s)):
@@ -654,14 +669,14 @@ def _targets(absence: Absence, earlier: list[Absence]) -> str:
 def _explanation(absence: Absence) -> str:
     text = f"{absence.host}{', the leader,' if absence.led else ''} {absence.evidence}."
     if absence.until_s is None and absence.type != "remove-member":
-        text += " The logs do not show its return."
+        text += " The logs do not show it coming back."
     elif (absence.until_s or 0) - absence.since_s > LENGTH_MAX_S:
-        text += f" It was away for {durations.text(absence.end_s - absence.since_s)}."
+        text += f" It was unavailable for {durations.text(absence.end_s - absence.since_s)}."
     if absence.alternatives:
-        text += f" The logs cannot tell this fault from {' or '.join(absence.alternatives)}."
+        text += f" The logs would look the same with a {' or '.join(absence.alternatives)} fault."
     if absence.stands_in_for:
-        text += f' The logs suggest type = "{absence.stands_in_for}", which this plan cannot inject.'
-        text += " This is the nearest fault that it can."
+        text += f' The logs suggest type = "{absence.stands_in_for}", but this plan cannot inject that fault type.'
+        text += " The closest supported fault is used instead."
     return text
 
 
@@ -714,15 +729,18 @@ def _plan(run: RunOp) -> tuple[Plan | None, str]:
     assert run.imported is not None
     title, system, version = run.imported.title, run.imported.run_as, run.imported.version
     if run.imported.system in STORES:
-        return None, f"Run this with --store {STORES[run.imported.system]} and your program as --candidate."
+        return (
+            None,
+            f"Run this schedule with --store {STORES[run.imported.system]}, and pass your program as --candidate.",
+        )
     if not system:
-        return None, f"Onethrone cannot start {title} by name: run this with --hosts and a --system file of your own."
+        return None, f"{title} is not built in, so run this schedule with --hosts and your own --system file."
     hosts = HostsPlan(make=f"lab:{min(max(3, len(run.voters) | 1), SERVERS_MAX)}")
     plan = Plan(system=system, hosts=hosts, nemesis=NemesisPlan(schedule=GUESS_NAME))
-    remark = "plan.toml has Onethrone's settings for the system, such as its timeouts: put in your own."
+    remark = "plan.toml uses Onethrone's default settings for the system, such as timeouts. Replace them with yours."
     if not version:
-        return plan, f"The logs name no release. {remark}"
+        return plan, f"The logs do not say which version was running. {remark}"
     settings = registry.with_version(None, system, version) if registry.has_releases(system) else None
     if settings is None or settings.problems() or not oldest_releases.supported(registry.load(system), [version]):
-        return plan, f"{title} {version} cannot be fetched, so the plan has the default release. {remark}"
+        return plan, f"{title} {version} cannot be downloaded, so the plan uses the default version. {remark}"
     return plan.replace(system_settings=settings), remark

@@ -40,11 +40,11 @@ _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"\xfd7zXZ\0": lzma.open,
 }
 _OTHER_FORMATS = {
-    (0, b"PK\x03\x04"): "a zip archive; unpack it first",
-    (257, b"ustar"): "a tar archive; unpack it first",
-    (0, b"\x28\xb5\x2f\xfd"): "compressed with zstd; unpack it first",
-    (0, b"\x04\x22\x4d\x18"): "compressed with lz4; unpack it first",
-    (0, b"LPKSHHRH"): "a binary journal; convert it with `journalctl -o short-iso-precise --file`",
+    (0, b"PK\x03\x04"): "this is a zip archive; extract it first",
+    (257, b"ustar"): "this is a tar archive; extract it first",
+    (0, b"\x28\xb5\x2f\xfd"): "the file is compressed with zstd; decompress it first",
+    (0, b"\x04\x22\x4d\x18"): "the file is compressed with lz4; decompress it first",
+    (0, b"LPKSHHRH"): "this is a binary systemd journal; convert it with `journalctl -o short-iso-precise --file`",
 }
 _NOT_TEXT = re.compile("[\x01-\x08\x0e-\x1a\x1c-\x1f\ufffd]|\0+")
 _RECORD_MARKS = ("\n", "\0", "\\n", '{"')
@@ -67,7 +67,10 @@ class Allowance:
         """Lets a file exceed its own limit by this much in all, however often it is read.  Raises NotALog."""
         if (more := excess - self._taken.get(file, 0)) > 0:
             if more > self._left:
-                raise NotALog(f"it expands to over {EXPANSION_MAX} times its size; unpack it first if it is a log")
+                raise NotALog(
+                    f"the file decompresses to more than {EXPANSION_MAX} times its size; if it really is a log, "
+                    "decompress it first"
+                )
             self._left, self._taken[file] = self._left - more, excess
 
 
@@ -94,7 +97,7 @@ def lines_of(file: IO[bytes], notes: list[str], take: Callable[[int], None]) -> 
         rest += last
         if len(rest) > LINE_CHARS_MAX:
             rest, is_too_long = rest[:LINE_CHARS_MAX], True
-            add_note(notes, f"lines were cut to {LINE_CHARS_MAX:,} characters")
+            add_note(notes, f"long lines were truncated to {LINE_CHARS_MAX:,} characters")
     if rest:
         yield from _fragments(number, rest, True)
 
@@ -118,7 +121,7 @@ def _texts(file: IO[bytes], notes: list[str]) -> Iterator[tuple[int, str]]:
     encoding = _encoding(head)
     _refuse_if_binary(head, encoding)
     if encoding != "utf-8":
-        add_note(notes, "in UTF-16")
+        add_note(notes, "encoded in UTF-16")
     decoder = codecs.getincrementaldecoder(encoding)("replace")
     has_only_returns = b"\r" in head and b"\n" not in head
     for chunk in chain([head], chunks):
@@ -126,7 +129,7 @@ def _texts(file: IO[bytes], notes: list[str]) -> Iterator[tuple[int, str]]:
         if "\ufffd" in text:
             add_note(notes, "some bytes are not valid text")
         if "\0" in text:
-            add_note(notes, "it has NUL bytes, as after a crash or a rotation")
+            add_note(notes, "contains NUL bytes, which a crash or log rotation can leave behind")
             text = _NULS.sub("\0", text)
         yield len(chunk), text.replace("\r", "\n") if has_only_returns else text
 
@@ -150,8 +153,8 @@ def _decompressed(file: io.BufferedIOBase, notes: list[str]) -> Iterator[bytes]:
                 yield chunk
         except (EOFError, OSError, zlib.error, lzma.LZMAError):
             if not size:
-                raise NotALog("compressed, and damaged from its start") from None
-            add_note(notes, f"the compressed data is cut off or damaged after {size:,} bytes of text")
+                raise NotALog("the compressed data is corrupt from the first byte") from None
+            add_note(notes, f"the compressed data is truncated or corrupt after {size:,} bytes of text")
 
 
 def _encoding(head: bytes) -> str:
@@ -172,4 +175,4 @@ def _refuse_if_binary(head: bytes, encoding: str) -> None:
     # A log may begin with garbage, so a single time of day is enough to read on.
     has_time = re.search(r"\d:\d\d:\d\d", text)
     if not has_time and len(_NOT_TEXT.findall(text)) > max(1, len(text.replace("\0", "")) // 10):
-        raise NotALog("not text")
+        raise NotALog("not a text file")

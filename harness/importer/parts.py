@@ -589,8 +589,12 @@ class LogSplitter:
     def new_part(self, log_format: LogFormat, log: Log, source: str, writer: str | None, at_ns: int) -> LogPart:
         """Begins a part.  Raises UsageError if there are too many."""
         if len(self.parts) >= PARTS_MAX:
-            problem = f"the logs have more than {PARTS_MAX} servers, or go back in time too often"
-            raise UsageError(problem, where=log.files[0].path, remedy="Import the logs of one cluster, oldest first.")
+            problem = f"the logs contain more than {PARTS_MAX} servers, or their timestamps jump backward too often"
+            raise UsageError(
+                problem,
+                where=log.files[0].path,
+                remedy="Import the logs of a single cluster, with the oldest lines first.",
+            )
         self.parts.append(LogPart(log_format, log, source, self._spool / str(len(self.parts)), writer, at_ns, at_ns))
         return self.parts[-1]
 

@@ -85,15 +85,15 @@ def import_logs(logs: Sequence[str], options: ImportOptions) -> tuple[RunFolder,
 
 
 def _not_written(folder: RunFolder, error: OSError) -> HarnessError:
-    remedy = Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
-    return HarnessError(f"{folder.path}: the import cannot be written: {error.strerror}", remedy=remedy)
+    remedy = Message("Free up space there, or choose another results folder with ", Option("results"), ".")
+    return HarnessError(f"{folder.path}: cannot save the import: {error.strerror}", remedy=remedy)
 
 
 def _check_history(folder: RunFolder) -> Verdict:
     with working("checking the history") as work:
         verdict = check(folder.history, work.advance)
     verdict_file.write(verdict, folder.verdict)
-    with working("looking for gaps and their causes"):
+    with working("looking for leaderless periods and their causes"):
         summary = incident.of_history(folder.path)
         incident_file.write(folder.path, summary)
         guess.write(folder.path, summary)
@@ -152,12 +152,13 @@ def _checked(window: Span, span: Span, calendar: Calendar) -> Span:
     covered = f"from {calendar.format(span[0])} to {calendar.format(span[1])}"
     if window[0] > window[1]:
         raise UsageError(
-            Message("no line is between ", Option("since"), " and ", Option("until")), remedy=f"The logs are {covered}."
+            Message("the logs have no lines between ", Option("since"), " and ", Option("until")),
+            remedy=f"The logs run {covered}.",
         )
     if window[1] - window[0] > LENGTH_MAX_NS:
         raise UsageError(
             f"the logs span more than 10 years, {covered}",
-            remedy=Message("Give ", Option("since"), " and ", Option("until"), "."),
+            remedy=Message("Select a shorter period with ", Option("since"), " and ", Option("until"), "."),
         )
     return window
 
@@ -197,11 +198,11 @@ def _run_value(name: str, ensemble: Ensemble, imported: Imported) -> dict[str, A
         **({"groups": {group: list(hosts) for group, hosts in ensemble.groups.items()}} if ensemble.groups else {}),
         "settings": {},
         "complete_reports": False,
-        "reports_from": "that the log has the whole election",
+        "reports_from": "that the log covers the whole election",
         "vocabulary": msgspec.structs.asdict(log_format.words),
         **({} if log_format.standing_leader else {"standing_leader": False}),
         "unjudged": unchecked,
-        "why": dict.fromkeys(unchecked, f"the log of {log_format.title} has no {log_format.words.epoch}s"),
+        "why": dict.fromkeys(unchecked, f"{log_format.title} does not log {log_format.words.epoch}s"),
         "faults_known": False,
         "imported": imported,
     }

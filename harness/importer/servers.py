@@ -253,7 +253,10 @@ def _servers(parts: Sequence[LogPart], sets: _Sets) -> list[Server]:
         by_root[sets.find(part)].parts.append(part)
     logged = len(by_root)
     if logged > LOGGED_MAX:
-        raise UsageError(f"the logs have {logged} servers", remedy=f"Import one cluster, of at most {LOGGED_MAX}.")
+        raise UsageError(
+            f"the logs come from {logged} servers, which is too many",
+            remedy=f"Import a single cluster with at most {LOGGED_MAX} servers.",
+        )
     ranks = {name: 0 for name in sets.parents if isinstance(name, str)}
     for names in (names for part in parts for names in part.aliases):
         ranks |= {name: max(rank, ranks[name]) for rank, name in enumerate(names) if name in ranks}
@@ -274,8 +277,9 @@ def _overlaps(server: Server) -> dict[LogPart, list[LogPart]]:
                 paths = " and ".join(f"{t.log.files[0].path}{t.source and f' ({t.source})'}" for t in (other, part))
                 name = [*server.names, part.log.name][0]
                 raise UsageError(
-                    f"{paths} are both of server {name} at the same time, but they differ",
-                    remedy="They seem to come from two clusters. Import the logs of one cluster at a time.",
+                    f"{paths} both claim to be from server {name} and cover the same period, but they show different "
+                    "events",
+                    remedy="They probably come from two different clusters. Import the logs of one cluster at a time.",
                 )
     return covered
 

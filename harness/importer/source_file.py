@@ -114,7 +114,7 @@ class SourceFile:
         try:
             yield from RecordStream(self.account).records(islice(self.entries(), self.repeated, None))
         except (OSError, NotALog) as error:
-            raise UsageError(f"cannot be read any more: {reason_of(error)}", where=self.path) from None
+            raise UsageError(f"the file can no longer be read: {reason_of(error)}", where=self.path) from None
 
     def entries(self) -> Iterator[Line]:
         """Its entries, oldest first.  Raises OSError and NotALog."""
@@ -133,7 +133,7 @@ class SourceFile:
     def inspect(self) -> None:
         """Look at its start, and turn it around if its newest line is first.  Raises OSError and NotALog."""
         if _is_newest_first(RecordStream(self.account).records(islice(self.entries(), SAMPLE_LINES))):
-            add_note(self.notes, "its newest line is first")
+            add_note(self.notes, "the lines are in reverse order (newest first)")
             blocks = (msgspec.json.encode(block[::-1]) for block in _blocks(_with_traces_reversed(self.entries())))
             self._reversed_blocks = [self._spool.append([block]) for block in blocks]
         for index, (_, text, _) in enumerate(islice(self.entries(), SAMPLE_LINES)):

@@ -104,7 +104,7 @@ def open_sources(arguments: Sequence[str]) -> Iterator[Sources]:
         logs = _join_rotations(_join_copies(files, skipped))
         if not logs:
             problems = "".join(f"\n{file.path}: {file.reason}" for file in skipped[:10])
-            raise UsageError(f"there is no log to read{problems}", remedy="Give the servers' logs as text files.")
+            raise UsageError(f"found no readable logs{problems}", remedy="Pass the server logs as text files.")
         position = {file: index for index, file in enumerate(files)}
         logs.sort(key=lambda log: min(position[file] for file in log.files))
         _choose_stems(logs)
@@ -132,11 +132,17 @@ class _Finder:
                 self._add_tree(path, name)
         except (OSError, ValueError) as error:
             reason = reason_of(error) if isinstance(error, OSError) else "not a valid path"
-            raise UsageError(reason, where=path or '""', remedy="Give files, folders, NAME=FILE or -.") from None
+            raise UsageError(
+                reason,
+                where=path or '""',
+                remedy="Each argument must be a file, a folder, NAME=FILE, or - for standard input.",
+            ) from None
 
     def _add_standard_input(self, name: str) -> None:
         if sys.stdin is None or sys.stdin.isatty():
-            raise UsageError("nothing is piped into standard input", where="-", remedy="Pipe a log in, or give a file.")
+            raise UsageError(
+                "nothing is piped into standard input", where="-", remedy="Pipe a log into the command, or pass a file."
+            )
         self._add_pipe("-", STANDARD_INPUT, name, sys.stdin.buffer)
 
     def _add_pipe(self, key: Hashable, path: str, name: str, pipe: IO[bytes]) -> None:
@@ -150,7 +156,9 @@ class _Finder:
         pending = [root]
         while pending:
             if len(pending) + len(self.files) + len(self.skipped) + len(self._folders) > FILES_MAX:
-                raise UsageError(f"more than {FILES_MAX:,} files", where=root, remedy="Give only the servers' logs.")
+                raise UsageError(
+                    f"found more than {FILES_MAX:,} files", where=root, remedy="Pass only the server logs."
+                )
             path = pending.pop()
             try:
                 pending += self._visit(path, name)
@@ -163,7 +171,7 @@ class _Finder:
         key = (status.st_dev, status.st_ino)
         if stat.S_ISDIR(status.st_mode):
             if key in self._folders:
-                raise NotALog("a folder that was already read")
+                raise NotALog("this folder was already read")
             self._folders.add(key)
             return [os.path.join(path, entry) for entry in sorted(os.listdir(path), reverse=True)]
         if not stat.S_ISREG(status.st_mode):
@@ -193,7 +201,7 @@ def _drained(pipe: IO[bytes], notes: list[str]) -> Iterator[bytes]:
             return
         size += len(chunk)
         yield chunk
-    notes.append(f"it did not end, so only its first {size:,} bytes were read")
+    notes.append(f"the input did not end, so only the first {size:,} bytes were read")
 
 
 def _filter_readable(
@@ -233,7 +241,7 @@ def _join_copies(files: list[SourceFile], skipped: list[SkippedFile]) -> list[Lo
         for other in reversed([other for other in log_of if other in others]):
             log, cost = log_of[other], other.length + OPENING_LINES
             if cost > lines_left:
-                raise NotALog("too many other files have its first line; give fewer files")
+                raise NotALog("too many other files contain this file's first line; import fewer files")
             lines_left -= cost
             if (not file.name or log.name in ("", file.name)) and _continues(file, other, others[other], log):
                 break
@@ -263,7 +271,7 @@ def _continues(file: SourceFile, other: SourceFile, index: int, log: Log) -> boo
         return False
     log.name = log.name or file.name
     if line is None:
-        raise NotALog(f"all its lines are also in {other.path}")
+        raise NotALog(f"all of its lines are also in {other.path}")
     file.repeated = position
     return True
 

@@ -63,7 +63,7 @@ def pack(run: Path, out: Path | None = None) -> Pack:
         try:
             paths = _without_secrets(folder, copy, result)
         except OSError as error:
-            raise UsageError(f"it cannot be packed: {error.strerror}", where=str(error.filename or run)) from None
+            raise UsageError(f"cannot pack the run: {error.strerror}", where=str(error.filename or run)) from None
         result.path = packed_run.pack(folder, out, paths)
     return result
 
@@ -159,7 +159,8 @@ def _copy_masked(folder: Path, recorded: Mapping[str, Path], copy: Path, mask: E
     masked_verdict = _verdict(copy)
     if _outcome(masked_verdict) != _outcome(verdict):
         raise UsageError(
-            "masking this run's secrets would change its verdict, because one of them is also data in its history",
+            "masking the secrets would change this run's verdict, because one of the secret values also appears as "
+            "data in the history",
             where=str(folder),
             remedy="Repeat the run with a long random value for each secret, and pack the new run.",
         )

@@ -13,18 +13,18 @@ from onethrone.harness.common.toml import Problem
 
 
 class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The servers that a run finds on its hosts, instead of starting its own.  {host} stands for the host's name."""
+    """Servers that are already running, to test instead of starting new ones. {host} is replaced by the host's name."""
 
     unit: str = ""
     """The systemd unit that runs the server."""
     container: str = ""
-    """Or its Docker or Podman container."""
+    """The Docker or Podman container that runs the server, instead of `unit`."""
     pid_file: str = ""
-    """Or the file with its process id."""
+    """The server's PID file, instead of `unit` or `container`."""
     start: str = ""
-    """With `pid_file`, the command that restarts it.  Without one, it is never killed."""
+    """With `pid_file`, the command that restarts the server. Without this command, the server is never killed."""
     log: str = ""
-    """Its log file.  Default: the unit's journal, or the container's log."""
+    """The server's log file. Default: the unit's journal, or the container's log."""
 
     @property
     def enabled(self) -> bool:
@@ -38,10 +38,14 @@ def attach_problems(attach: AttachPlan) -> list[Problem]:
     if not attach.enabled:
         return []
     if len(ways) != 1:
-        return [Problem("attach", "unit, container, pid_file", "give one of them")]
-    problems = [Problem("attach", key, "begins with '-'") for key in ways if getattr(attach, key).startswith("-")]
+        return [Problem("attach", "unit, container, pid_file", "set exactly one of these keys")]
+    problems = [
+        Problem("attach", key, "must not start with '-'") for key in ways if getattr(attach, key).startswith("-")
+    ]
     if attach.pid_file and not attach.log:
-        problems.append(Problem("attach", "log", "is missing, and a pid file does not say where it is"))
+        problems.append(Problem("attach", "log", "required with pid_file; set it to the server's log file"))
     if attach.start and not attach.pid_file:
-        problems.append(Problem("attach", "start", f"is for a pid_file; {ways[0]} says itself how it is started"))
+        problems.append(
+            Problem("attach", "start", f"only works with pid_file; a {ways[0]} already has a start command")
+        )
     return problems

@@ -58,10 +58,14 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     notices: list[Text] = []
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
     if names := [_shown(Path(name)) for name in sent if name]:
-        notices.append(Message(f"the candidates get {', '.join(names)}; ", Option("upload"), " adds more"))
+        notices.append(Message(f"copying {', '.join(names)} to the candidates; add more files with ", Option("upload")))
     if options.lease_s is None:
         lease_s = stores.create(document["store"], Ensemble({})).default_lease_s
-        notices.append(Message(f"assuming a lease of {lease_s:g} s; state yours with ", Option("lease_time_s")))
+        notices.append(
+            Message(
+                f"assuming a lease of {lease_s:g} s; set your program's lease duration with ", Option("lease_time_s")
+            )
+        )
     return str(path), notices
 
 
@@ -85,9 +89,9 @@ def require_both(options: CandidateOptions) -> None:
     """Raise UsageError unless there is a store and a candidate."""
     if not options.store and not options.candidate:
         remedy = Message(
-            "Describe the whole election, as in ",
+            "Pass both, as in ",
             EXAMPLE,
-            ". To change a setting of a plan or a run, use ",
+            ". To change a setting of a plan or an earlier run, use ",
             Option("settings"),
             ".",
         )
@@ -95,15 +99,17 @@ def require_both(options: CandidateOptions) -> None:
         raise UsageError(Message(first, " needs ", Option("store"), " and ", Option("candidate")), remedy=remedy)
     if not options.candidate:
         remedy = Message(
-            "Give the command of your program, as in ",
+            "Pass the command that starts your program, as in ",
             Option("candidate"),
-            " './my-operator'. To test the store, use ",
+            " './my-operator'. To test the lock service itself, use ",
             Option("system"),
             ".",
         )
         raise UsageError(Message(Option("store"), " needs ", Option("candidate")), remedy=remedy)
     if not options.store:
-        remedy = Message("Name where your program keeps its lease: ", Option("store"), f" {'|'.join(stores.names())}.")
+        remedy = Message(
+            "Name the lock service that your program uses: ", Option("store"), f" {'|'.join(stores.names())}."
+        )
         raise UsageError(Message(Option("candidate"), " needs ", Option("store")), remedy=remedy)
 
 
@@ -130,8 +136,8 @@ def _with_overrides(system: str, options: CandidateOptions) -> str:
     """A file with the settings that --store, --stores and --lease-time stand for.  Raises UsageError."""
     path, first = notation.file_in(system), _given(options)[0].keyword
     if first in ("candidate", "pypi", "upload", "probe") or not (path and registry.is_lease(path)):
-        remedy: Text = Message("Give either a system, or options such as ", EXAMPLE, ".")
-        raise UsageError(Message(Option(first), f" does not go with the system {system}"), remedy=remedy)
+        remedy: Text = Message("Pass either a system, or options such as ", EXAMPLE, ".")
+        raise UsageError(Message(Option(first), f" cannot be combined with the system {system}"), remedy=remedy)
     document = toml.read(Path(path), noun="system file")
     lease = document["lease"] if isinstance(document.get("lease"), dict) else {}
     store = notation.with_files(options.store, lambda name: str(Path(name).absolute()))
@@ -141,13 +147,17 @@ def _with_overrides(system: str, options: CandidateOptions) -> str:
         ("lease_time_s", options.lease_s, "[lease] duration_s", lease.get("duration_s"), "lease_s"),
     ):
         if value and not (setting := file.setting_in(written)):
-            remedy = f'Change it there. Or write "{{{example}}}" as its value, and add {example} to [settings].'
-            raise UsageError(f"{path} does not take its {key} from a setting", where=Option(keyword), remedy=remedy)
+            remedy = f'Edit the value in the file. Or set it to "{{{example}}}", and add {example} to [settings].'
+            raise UsageError(
+                f"cannot override {key}, because {path} does not read it from a setting",
+                where=Option(keyword),
+                remedy=remedy,
+            )
         if value and "=" in str(value):
             raise UsageError(
-                "a store with settings cannot replace that of a file",
+                "this option cannot include settings when it overrides the lock service of a system file",
                 where=Option(keyword),
-                remedy=Message("Use ", Option("settings"), "."),
+                remedy=Message("Change settings with ", Option("settings"), "."),
             )
         system += f"/{setting}={value}" if value else ""
     return system

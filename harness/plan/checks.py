@@ -59,7 +59,7 @@ def _left_out_problems(plan: Plan) -> list[Problem]:
     if not items:
         return []
     names = ", ".join(item.name for item in items)
-    return [Problem("", "system", f"this comes from a pack that left out {names}; give the pack itself to --schedule")]
+    return [Problem("", "system", f"this comes from a pack that left out {names}; pass the pack itself to --schedule")]
 
 
 def problems(plan: Plan) -> list[Problem]:
@@ -69,13 +69,13 @@ def problems(plan: Plan) -> list[Problem]:
     ensemble = plan.ensemble
     result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
     result += [
-        Problem("nemesis", "faults", f"there is no {fault_type!r}{fault_type_hint(fault_type)}")
+        Problem("nemesis", "faults", f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
         for fault_type in plan.nemesis.faults
         if fault_type not in FAULT_TYPES
     ]
     result += [Problem("nemesis", "faults", message) for message in _incompatible_fault_types(plan)]
     result += [
-        Problem("nemesis", "scenarios", f"there is no {name!r}; there are: {', '.join(SCENARIOS)}")
+        Problem("nemesis", "scenarios", f"unknown scenario {name!r} (choose from: {', '.join(SCENARIOS)})")
         for name in plan.nemesis.scenarios or ()
         if name not in SCENARIOS
     ]
@@ -92,7 +92,7 @@ def problems(plan: Plan) -> list[Problem]:
         result += [Problem("hosts", "systems", f"{host} is not one of the hosts") for host in unknown]
         unknown = [host for host in plan.nemesis.never if host not in names]
         result += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in unknown]
-        besides = f", besides {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
+        besides = f", not counting {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
         result += [
             Problem("ensemble" if key else "", key, message + ("" if key else besides))
             for key, message in voter_problems(
@@ -116,7 +116,11 @@ def _limit_problems(plan: Plan) -> Iterator[Problem]:
     for name in (name for name in LIMITS if getattr(plan.limits, name) is not None):
         with contextlib.suppress(UsageError):  # reported as a problem of the system
             if not ((profile := system_of(plan).profile()).replication or profile.provisional):
-                yield Problem("limits", name, "is a limit for a primary with Sentinels or a store; leave it out")
+                yield Problem(
+                    "limits",
+                    name,
+                    "this limit applies only to a primary that is managed by Sentinel or a DCS; remove it",
+                )
 
 
 def fewest_members(plan: Plan) -> int:
@@ -132,7 +136,7 @@ def _encoding_problems(plan: Plan) -> Iterator[Problem]:
     try:
         msgspec.json.encode(plan, enc_hook=str)
     except UnicodeEncodeError as error:
-        yield Problem("", "", f"{error.object!r} is not text in UTF-8")
+        yield Problem("", "", f"{error.object!r} is not valid UTF-8")
 
 
 def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
@@ -148,7 +152,7 @@ def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
                 and HOST_CLOCK in FAULT_TYPES[fault_type].backends
                 and not plan.hosts.allow_host_clock
             ):
-                yield Message(f"{fault_type}: nobody allowed it: ", clock_permission.HOW_TO_ALLOW)
+                yield Message(f"{fault_type}: this fault needs explicit permission; ", clock_permission.HOW_TO_ALLOW)
 
 
 def _compose_problems(plan: Plan) -> Iterator[Problem]:
@@ -156,9 +160,11 @@ def _compose_problems(plan: Plan) -> Iterator[Problem]:
     if any(registry.is_compose(notation.name_in(name)) for name in plan.hosts.systems.values()) or (
         plan.hosts.systems and registry.is_compose(plan.system)
     ):
-        yield Problem("hosts", "systems", "leave it out: a Compose file says itself what runs on each host")
+        yield Problem("hosts", "systems", "cannot be used with a Compose file, which defines what runs on each host")
     if registry.is_compose(plan.system) and not is_lab(host_spec(plan.hosts)):
-        yield Problem("hosts", "", Message("a Compose file runs only in a lab; leave out ", Option("hosts")))
+        yield Problem(
+            "hosts", "", Message("a Compose file can only run in a lab (local test hosts); remove ", Option("hosts"))
+        )
 
 
 def _attach_problems(plan: Plan) -> list[Problem]:
@@ -167,25 +173,35 @@ def _attach_problems(plan: Plan) -> list[Problem]:
     if plan.attach.enabled:
         if plan.hosts.make or plan.hosts.simulated:
             result.append(
-                Problem("attach", "", "hosts that are made for a run have no servers yet; name hosts that exist")
+                Problem("attach", "", "newly created hosts have no running servers to attach to; use existing hosts")
             )
         result += [
-            Problem("ensemble", key, "leave it out, as [attach] takes servers as they are")
+            Problem("ensemble", key, "remove this key; [attach] cannot reconfigure running servers")
             for key in plan.ensemble.__struct_fields__
             if getattr(plan.ensemble, key)
         ]
         if plan.hosts.systems:
-            result.append(Problem("hosts", "systems", "leave it out, as [attach] takes servers of one system"))
+            result.append(
+                Problem("hosts", "systems", "remove this key; with [attach], all servers must run the same system")
+            )
         defaults = extra_options.recorded(registry.load(plan.system).Settings())
         result += [
-            Problem("system", key, "leave it out, as [attach] takes servers as they are")
+            Problem("system", key, "remove this key; [attach] cannot reconfigure running servers")
             for key, text in extra_options.recorded(plan.system_settings).items()
             if text != defaults.get(key)
         ]
         if registry.is_lease(plan.system):
-            result.append(Problem("attach", "", "leave it out: Onethrone starts a store and its candidates itself"))
+            result.append(
+                Problem(
+                    "attach",
+                    "",
+                    "remove this table; Onethrone always starts the lock service and the candidates itself",
+                )
+            )
         elif not issubclass(registry.load(plan.system), SupportsAttach):
-            result.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
+            result.append(
+                Problem("attach", "", f"cannot attach to {plan.system}; describe the system in a TOML file instead")
+            )
     return result
 
 
@@ -196,10 +212,14 @@ def _directory_problems(plan: Plan) -> list[Problem]:
     result, directory = [], plan.hosts.directory
     if not _DIRECTORY.fullmatch(directory) or ".." in directory:
         result.append(
-            Problem("hosts", "directory", f"an absolute path of letters, digits, '.', '_', '-', not {directory!r}")
+            Problem(
+                "hosts",
+                "directory",
+                f"must be an absolute path with only letters, digits, '.', '_' and '-', not {directory!r}",
+            )
         )
     if len(directory) >= MAX_PATH:
-        result.append(Problem("hosts", "directory", f"at most {MAX_PATH - 1} characters; use a shorter path"))
+        result.append(Problem("hosts", "directory", f"the path must be at most {MAX_PATH - 1} characters long"))
     return result
 
 
@@ -220,21 +240,20 @@ def voter_problems(
     if servers and len(voters) < fewest:
         yield (
             "",
-            f"an election needs at least {fewest} participants, and "
-            f"{plural(len(voters), 'server has', 'servers have')} a vote",
+            f"an election needs at least {fewest} voting servers, but the cluster has {len(voters)}",
         )
     if groups and sorted(grouped) != sorted(voters):
-        yield "groups", "each of the participants belongs to exactly one group"
+        yield "groups", "each voting server must be in exactly one group"
     if weights and not groups:
-        yield "weights", "they count within groups only; give groups"
+        yield "weights", "weights apply only within groups, so `groups` must be set too"
     elif grouped:
         yield from (
-            ("weights", f"{_server_name(server)} is in no group")
+            ("weights", f"{_server_name(server)} is not in any group")
             for server in weights
             if server in servers and server not in grouped
         )
         if not any(weights.get(server, 1) for server in grouped):
-            yield "weights", "all are 0, so no server can be elected"
+            yield "weights", "all weights are 0, so no server can be elected"
 
 
 def _server_name(server: str | int) -> str:
@@ -292,7 +311,7 @@ def why_fixed_members(plan: Plan, system: System) -> str:
     if plan.attach.enabled:
         return MembershipFaultType.not_attached
     if plan.hosts.simulated:
-        return "the members never change in a simulated run"
+        return "simulated runs do not support membership changes"
     return next(filter(None, (why_no_membership(system, host) for host in host_names(plan))), "")
 
 
@@ -300,12 +319,14 @@ def why_no_membership(system: System, host: str) -> str:
     """Why the members cannot be changed through this host's server; empty if they can."""
     profile = system.profile()
     if profile.candidates:
-        return "the members never change in a run with a lease"
+        return "lock tests do not support membership changes"
     if profile.features.many_leaders:
-        return f"{profile.name} elects a leader for each group, and only the members of a single group can change"
+        return (
+            f"{profile.name} elects a leader per group, and membership changes are supported only with a single group"
+        )
     if system.server(host).membership:
         return ""
-    return f"{profile.name} does not say how its members change (docs/membership.md)"
+    return f"no membership commands are defined for {profile.name} (see docs/membership.md)"
 
 
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
@@ -313,13 +334,15 @@ def _system_problems(system: System, plan: Plan) -> list[Problem]:
     profile, bug = system.profile(), plan.ensemble.bug
     result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan), *thresholds.problems(plan)]
     if plan.hosts.spares and (why := why_fixed_members(plan, system)):
-        result.append(Problem("hosts", "spares", f"no server could join: {why}"))
+        result.append(Problem("hosts", "spares", f"spare hosts cannot be used: {why}"))
     if plan.ensemble.observers and not profile.features.observers:
-        result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
+        result.append(Problem("ensemble", "observers", f"{profile.name} does not support observers"))
     if plan.ensemble.groups and not profile.features.groups:
-        result.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
+        result.append(Problem("ensemble", "groups", f"{profile.name} supports only majority quorums"))
     if bug and not profile.features.bugs:
-        result.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))
+        result.append(
+            Problem("ensemble", "bug", f"cannot plant {bug}, because {profile.name} does not support planted bugs")
+        )
     elif bug and bug not in profile.features.bugs:
-        result.append(Problem("ensemble", "bug", f"there is no {bug!r}{did_you_mean(bug, profile.features.bugs)}"))
+        result.append(Problem("ensemble", "bug", f"unknown bug {bug!r}{did_you_mean(bug, profile.features.bugs)}"))
     return result

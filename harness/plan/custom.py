@@ -116,11 +116,13 @@ def files_of(plan: Plan) -> list[Path]:
 def name_problems(references: Iterable[str]) -> list[str]:
     """Why these promises cannot be told apart, from each other or from ours."""
     names = [name_of(reference) for reference in references]
-    return [
-        f"{'two promises are' if names.count(name) > 1 else 'one of our promises is'} called {name}; rename yours"
-        for name in dict.fromkeys(names)
-        if names.count(name) > 1 or name in (*catalog.guarantees(), *catalog.RENAMED)
-    ]
+    problems = []
+    for name in dict.fromkeys(names):
+        if names.count(name) > 1:
+            problems.append(f"two guarantees are called {name}; rename one of them")
+        elif name in (*catalog.guarantees(), *catalog.RENAMED):
+            problems.append(f"a built-in guarantee is already called {name}; rename yours")
+    return problems
 
 
 def for_search(plan: Plan, guarantee: str) -> Plan:
@@ -168,7 +170,7 @@ def guarantees_of_run(
         if trusted or ":" not in reference or reference in _sealed_guarantees(path if path.is_dir() else path.parent):
             (guarantees[name],) = load_guarantees([reference]).values()
         else:
-            why = f"you did not make this run here, so {reference!r} was not loaded; if you trust it, add --trust"
+            why = f"{reference!r} was not loaded because this run is untrusted; if you trust its code, add --trust"
             guarantees[name] = custom.not_checked(name, why)
     return guarantees
 
@@ -190,12 +192,12 @@ def load(reference: str, kind: Kind) -> Any:
     if target is None:
         raise UsageError(
             f"no {kind} called {reference!r} is installed{did_you_mean(reference, installed(kind))}",
-            remedy="Give one of your own as FILE.py:NAME or MODULE:NAME.",
+            remedy=f"To use your own {kind}, pass it as FILE.py:NAME or MODULE:NAME.",
         )
     module_name, _, name = target.rpartition(":")
     if "#" in name:
         raise UsageError(
-            f"{target.rpartition('#')[0]} existed only in the process that made the run; "
+            f"{target.rpartition('#')[0]} cannot be imported outside the process that started the run; "
             "define it at the top level of a module"
         )
     try:
@@ -212,13 +214,13 @@ def load(reference: str, kind: Kind) -> Any:
 def _checked(code: Any, kind: Kind) -> Any:
     name = getattr(code, "__name__", None) or repr(code)
     if kind == "guarantee" and (inspect.isclass(code) or not callable(code)):
-        raise UsageError(f"{name} is not a promise, which is a function that takes the ops and yields violations")
+        raise UsageError(f"{name} is not a guarantee; expected a function that takes the ops and yields violations")
     if kind == "workload":
         if not (inspect.isclass(code) and issubclass(code, Client)):
-            raise UsageError(f"{name} is not a workload, which is a subclass of onethrone.Client (not an instance)")
+            raise UsageError(f"{name} is not a workload; expected a subclass of onethrone.Client (not an instance)")
         for method in ("generate", "invoke"):
             if getattr(code, method) is getattr(Client, method):
-                raise UsageError(f"the workload {name} needs a method {method}")
+                raise UsageError(f"the workload {name} must define the method {method}()")
     return code
 
 
@@ -230,7 +232,7 @@ def _import(name: str, *, may_be_local: bool) -> ModuleType:
     if name.endswith(".py"):
         return _import_file(Path(name).resolve())
     if not all(part.isidentifier() for part in name.split(".")):
-        raise UsageError("give it as FILE.py:NAME or MODULE:NAME")
+        raise UsageError("expected FILE.py:NAME or MODULE:NAME")
     if may_be_local:
         registry.allow_imports(name, Path.cwd())
     return importlib.import_module(name)
@@ -249,7 +251,7 @@ def _import_file(file: Path) -> ModuleType:
     if len(parts) > 1:
         module = importlib.import_module(".".join(parts).removesuffix(".__init__"))
         if _file_of(module) != file:
-            raise UsageError(f"another package called {parts[0]} hides it")
+            raise UsageError(f"it is shadowed by another package called {parts[0]}")
         return module
     spec = importlib.util.spec_from_file_location(f"_onethrone_own_{next(_numbers)}", file)
     assert spec is not None

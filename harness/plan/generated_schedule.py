@@ -100,9 +100,9 @@ def by_times(schedule: Schedule, where: str) -> Schedule:
     """The schedule for `--repeat times`.  Raises UsageError if no run has recorded how long its conditions took."""
     if not schedule.waited_s and any(fault.after or fault.until for fault in schedule.faults):
         raise UsageError(
-            "it has conditions, but no recorded times to repeat",
+            "this schedule waits for recovery, but has no recorded wait times to repeat",
             where=where,
-            remedy=Message("Give the folder of a run that used it, or leave out ", Option("repeat"), " times."),
+            remedy=Message("Pass the folder of a run that used this schedule, or remove ", Option("repeat"), " times."),
         )
     return timed(schedule)
 
@@ -114,5 +114,7 @@ def check_events(schedule: Schedule, events: Collection[str], where: str) -> Non
             raise UsageError(
                 f"{fault.id}: when.event: the system has no event {fault.when.event!r}",
                 where=where,
-                remedy=f"It has: {', '.join(events)}." if events else "It has none, so no fault can wait for one.",
+                remedy=f"Choose from: {', '.join(events)}."
+                if events
+                else "This system defines no events that can trigger a fault.",
             )

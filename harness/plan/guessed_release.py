@@ -27,10 +27,9 @@ def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:
         return plan, []
     version = nearest(wanted, list(releases)) or getattr(registry.load(plan.system).Settings(), "version", "")
     notice = Message(
-        f"warning: the logs are from {plan.system} {wanted}, which cannot be fetched, so this run uses "
-        f"{version or 'the default release'}; ",
+        f"warning: the logs are from {plan.system} {wanted}, which cannot be downloaded, so this run uses "
+        f"{version or 'the default release'}; choose another release with ",
         Option("system", f"{plan.system}@VERSION"),
-        " chooses another",
     )
     return plan.replace(system_settings=registry.with_version(plan.system_settings, plan.system, version)), [notice]
 

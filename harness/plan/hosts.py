@@ -41,31 +41,31 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the servers run."""
 
     make: str = ""
-    """Throwaway hosts to create, such as "lab:5"."""
+    """Temporary hosts to create for the run, such as "lab:5" (five local hosts made of Linux namespaces)."""
     simulated: int = 0
-    """The number of servers of a simulated run.  On hosts, its plan gets a lab of this size."""
+    """The number of servers in a simulated run. Repeating the run on hosts creates a lab of this size."""
     names: tuple[str, ...] = ()
-    """Existing hosts, in place of `make`."""
+    """Existing hosts to use, instead of `make`."""
     spares: Annotated[int, msgspec.Meta(ge=0, le=HOSTS_MAX)] | None = None
-    """Minimum number of spare hosts: besides those of `make`, or the last of `names`."""
+    """The minimum number of spare hosts for new members. They are added to `make`, or are the last of `names`."""
     ssh_config: str = ""
-    """The OpenSSH config.  Default: your own."""
+    """The OpenSSH config file. Default: your usual SSH config."""
     allowed: tuple[str, ...] = ()
-    """The existing hosts that faults may hit (`harness.runs.consent`)."""
+    """The existing hosts on which you allow faults (`harness.runs.consent`)."""
     allow_host_clock: bool = False
-    """Whether faults may set the hosts' own clocks (`harness.hosts.clock_permission`)."""
+    """Allow faults that change a host's system clock (`harness.hosts.clock_permission`)."""
     network: str = ""
-    """The network in which hosts reach each other, such as "10.99.0.0/24".  Default: found by trying."""
+    """The network on which the hosts reach each other, such as "10.99.0.0/24". Default: detected automatically."""
     addresses: dict[str, str] = msgspec.field(default_factory=dict)
-    """By host, the address that its peers use."""
+    """For each host, the IP address at which the other hosts reach it."""
     power_command: str = ""
     """A command that freezes hosts and cuts their power (`harness.hosts.power_command.client`)."""
     ssh: SshTransport = "paramiko"
-    """"openssh" connects with the system's `ssh`."""
+    """The SSH client. "openssh" uses your `ssh` command."""
     directory: str = STATE_DIRECTORY
-    """Where runs keep their files on each host."""
+    """The folder on each host in which runs keep their files."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
-    """By host, a different system than the plan's."""
+    """For a mixed cluster, the system to run on each host that differs from the plan's `system`."""
 
 
 def address_problems(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[Problem]:
@@ -74,7 +74,7 @@ def address_problems(network: str, addresses: Mapping[str, str], names: Collecti
         if network:
             ipaddress.ip_network(network, strict=False)
     except ValueError:
-        yield Problem("hosts", "network", f"{network!r} is not a network; write it as in '10.99.0.0/24'")
+        yield Problem("hosts", "network", f"{network!r} is not a network; use CIDR notation, such as '10.99.0.0/24'")
     for name, address in addresses.items():
         try:
             ipaddress.ip_address(address)
@@ -88,9 +88,14 @@ def host_spec(hosts: HostsPlan) -> HostSpec:
     """The hosts that a plan asks for.  Raises UsageError."""
     ways = [hosts.make != "", hosts.simulated != 0, hosts.names != ()].count(True)
     if ways != 1:
-        message = "no hosts are given" if ways == 0 else "hosts are given in two ways"
-        remedy = "Make them (make = 'lab:5'), or name hosts that exist (names = ['n1', 'n2', 'n3']), or use "
-        raise UsageError(message, remedy=Message(remedy, Option("hosts")))
+        message = "no hosts were given" if ways == 0 else "only one of make, names and simulated can be set"
+        remedy = Message(
+            "Pass ",
+            Option("hosts", "lab:5"),
+            " for five local test hosts. ",
+            "In a plan, set make = 'lab:5', or names = ['n1', 'n2', 'n3'] for your own hosts.",
+        )
+        raise UsageError(message, remedy=remedy)
     ssh_config = Path(hosts.ssh_config) if hosts.ssh_config else None
     provisioned = hosts.make or (f"lab:{hosts.simulated}" if hosts.simulated else "")
     return registry.parse(provisioned, ssh_config) if provisioned else registry.existing(hosts.names, ssh_config)
@@ -132,8 +137,12 @@ def spec_with_spares(hosts: HostsPlan) -> HostSpec:
     if not hosts.spares or (not spec.provisioned and hosts.spares < len(spec.names)):
         return spec
     if not spec.provisioned:
-        raise UsageError(f"with {hosts.spares} spares, no member is left", where=spec.text, remedy="Name more hosts.")
+        raise UsageError(
+            f"reserving {hosts.spares} spares leaves no hosts for the cluster",
+            where=spec.text,
+            remedy="Add more hosts.",
+        )
     if len(spec.names) + hosts.spares > HOSTS_MAX:
-        problem = f"{spec.text} and {plural(hosts.spares, 'spare host')} are more than {HOSTS_MAX} hosts"
+        problem = f"{spec.text} plus {plural(hosts.spares, 'spare host')} exceeds the maximum of {HOSTS_MAX} hosts"
         raise UsageError(problem, remedy="Use fewer members or fewer spares, or reuse the hosts of removed servers.")
     return registry.parse(replace(spec, names=(*spec.names, *[""] * hosts.spares)).text)

@@ -36,16 +36,16 @@ def check_keywords(values: Mapping[str, object], keywords: type) -> None:
 def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str:
     if key not in hints:
         renamed = next((name for name in hints if str(Option(name)) == f"--{key.replace('_', '-')}"), key)
-        return f"there is no keyword {key!r}{did_you_mean(renamed, hints)}"
+        return f"unknown keyword {key!r}{did_you_mean(renamed, hints)}"
     if value is None:
         return ""
     hint, least, most, _ = hints[key]
     if not _fits(value, hint):
-        return f"{key}: needs {_describe(hint)}, not {value!r:.100}"
+        return f"{key}: must be {_describe(hint)}, not {value!r:.100}"
     if (isinstance(value, str) and not value.strip()) or (key in ("hosts", "faults") and not value):
-        return f"{key}: it is empty; leave it out, or give None"
+        return f"{key}: the value is empty; omit it, or pass None"
     if least is not None and not least <= value <= most:
-        return f"{key}: from {least:.10g} to {most:.10g}, not {value!r:.100}"
+        return f"{key}: must be from {least:.10g} to {most:.10g}, not {value!r:.100}"
     return ""
 
 

@@ -41,16 +41,18 @@ def as_fault(plan: NemesisPlan, hosts: Sequence[str]) -> ResolvedFault | None:
 def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
     """Why a run of this system cannot have the plan's latency."""
     if (plan.jitter_s or 0) > (plan.latency_s or 0):
-        yield Problem("nemesis", "jitter_s", "it needs a latency that is at least as long")
+        yield Problem("nemesis", "jitter_s", "must not be greater than latency_s")
     if plan.latency_s and plan.never:
-        yield Problem("nemesis", "latency_s", "it needs rules on every host, so no host can be in `never`")
+        yield Problem(
+            "nemesis", "latency_s", "cannot be combined with `never`, because the latency applies to every host"
+        )
     detection_s = min(profile.timing.silence_s, profile.lease_time_s / 4 or profile.timing.silence_s)
     if _longest_s(plan) > SHARE_MAX * detection_s:
         yield Problem(
             "nemesis",
             "latency_s",
-            f"with its jitter, it can be at most {SHARE_MAX * detection_s * 1000:g} ms, because {profile.name} may "
-            f"give up on a peer after {detection_s:g} s; raise the system's timeouts, or use the fault `delay`",
+            f"latency plus jitter must be at most {SHARE_MAX * detection_s * 1000:g} ms, because {profile.name} may "
+            f"consider a peer dead after {detection_s:g} s; raise the system's timeouts, or use the `delay` fault",
         )
 
 

@@ -51,34 +51,34 @@ ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
 
 class EnsemblePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Who takes part.  How the servers are configured is the system's own table."""
+    """The roles of the servers. Their configuration is in the system's own table."""
 
     observers: tuple[str, ...] = ()
-    """Hosts whose servers have no vote."""
+    """The hosts whose servers do not vote."""
     groups: tuple[tuple[str, ...], ...] = ()
-    """For hierarchical quorums, the hosts of each group."""
+    """The hosts in each group, for hierarchical quorums."""
     weights: dict[str, Annotated[int, Meta(ge=0)]] = msgspec.field(default_factory=dict)
-    """By host, its weight in its group.  Default: 1."""
+    """The voting weight of each host within its group. Default: 1."""
     bug: str = ""
-    """A planted bug, for our own server."""
+    """A bug to plant in the built-in server."""
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
 
 
 class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How long things may take, in seconds."""
+    """Time limits and timeouts, in seconds."""
 
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
-    """The time from the first leader to the end of full recovery.  Default: the system's."""
+    """The length of the run, from the first election to the end of recovery. Default: depends on the system."""
     start_timeout_s: UpToADay | None = None
-    """How long servers may take to start and elect a leader.  Default: what their health checks allow, or 60 s."""
+    """How long servers may take to start and elect a leader. Default: what their health checks allow, or 60 s."""
     start_s: UpToADay | None = None
-    """The former name of `start_timeout_s`.  Its old default of 60 counts as not set."""
+    """The old name of `start_timeout_s`. A value of 60, its old default, is ignored."""
     collect_s: UpToADay = 60.0
-    """The deadline for final reads, stopping, and fetching files."""
+    """The timeout for the final reads, stopping the servers, and downloading their files."""
     speedup: Speedup = 1.0
-    """Divides the system's timeouts (`harness.plan.speedup`)."""
+    """Divide the system's timeouts by this factor (`harness.plan.speedup`)."""
 
     @property
     def boot_limit_s(self) -> float | None:
@@ -94,45 +94,45 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What goes wrong."""
+    """Which faults to inject, and their safety limits."""
 
     faults: tuple[str, ...] = ()
-    """The kinds of fault to draw.  Default: the usual ones."""
+    """The fault types to pick from. Default: the standard set that the hosts and the system support."""
     heal_after_s: UpToADay = 30.0
-    """How long a host keeps its faults without contact with the controller."""
+    """A host that loses contact with Onethrone undoes its faults after this long."""
     schedule: str = ""
-    """A schedule to run in place of a drawn one."""
+    """A schedule file to run instead of random faults."""
     repeat: Repeat = "conditions"
-    """Whether to repeat a schedule by its conditions, or by its recorded "times"."""
+    """Where a repeated schedule waits for recovery: wait for it again, or reuse the recorded "times"."""
     scenarios: tuple[str, ...] | None = None
-    """The scenarios to draw (`nemesis.scenarios`).  Default: all."""
+    """The scenarios to pick from (`nemesis.scenarios`). Default: all."""
     max_down: MaxDown | None = None
-    """Maximum number of servers that are down or have not rejoined."""
+    """The maximum number of servers that may be down at once. A server counts until it has rejoined."""
     never: tuple[str, ...] = ()
-    """Hosts that no fault touches."""
+    """Hosts that never get a fault."""
     settle_s: UpToADay | None = None
-    """Before each fault and phase, wait up to this long until every server follows one leader."""
+    """Before each fault and phase, wait up to this long for all servers to follow one leader."""
     latency_s: Latency | None = None
-    """The delay of every packet between two hosts (`harness.plan.latency`)."""
+    """Delay every packet between hosts by this much, for the whole run (`harness.plan.latency`)."""
     jitter_s: Jitter | None = None
-    """How much that latency varies."""
+    """The random variation of that latency."""
     low_thresholds: bool | None = None
-    """Whether to lower the system's thresholds for snapshots and batches (`harness.plan.thresholds`)."""
+    """Lower the system's snapshot and batch thresholds so that short runs reach them (`harness.plan.thresholds`)."""
 
 
 class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What clients do."""
+    """The clients that read and write during the run."""
 
     workers: Annotated[int, Meta(gt=0, le=MAX_WORKERS)] = 3
-    """The number of clients that write.  Each server has at least one."""
+    """The number of writing clients. Each server gets at least one."""
     rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] | None = None
-    """Operations a second, of all clients together.  The default depends on the clients (`ClientSpec.lightweight`)."""
+    """Total operations per second, across all clients. The default depends on the client (`ClientSpec.lightweight`)."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
-    """How long a client waits for an answer.  Default: 2 s; in a fast run, down to 1 s."""
+    """The clients' request timeout. Default: 2 s, or as low as 1 s with `speedup`."""
     client: str | None = None
-    """Your own class, as FILE.py:CLASS (`harness.plan.custom`), or "none" for no clients."""
+    """A custom client class, as FILE.py:CLASS (`harness.plan.custom`), or "none" for no clients."""
     writes: tuple[str, ...] | None = None
-    """The operations of your class that write.  Default: customary names, such as put."""
+    """Which operations of a custom client count as writes. Default: common names, such as put."""
 
     @property
     def custom_client(self) -> str:
@@ -153,24 +153,30 @@ class DeadlinesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Deadlines in seconds that replace the system's own. 0 keeps the system's deadline."""
 
     convergence_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
-    """How long a healthy majority may be without a leader."""
+    """The failover deadline: how long a healthy majority may be without a leader."""
     stepping_down_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
-    """How long a leader may go on without a quorum."""
+    """The step-down deadline: how long a leader may keep leading without a quorum."""
 
 
 class LimitsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The most that failovers of a primary may cost before the run fails."""
+    """Limits for databases with a primary and replicas. A run that exceeds one fails."""
 
     lost_writes: LostWrites | None = None
-    """How many acknowledged writes a primary may lose."""
+    """The maximum number of acknowledged writes that a primary may lose."""
     lost_writes_s: LimitSeconds | None = None
-    """How long a window of lost writes may be."""
+    """The longest time span that lost writes may cover."""
     two_primaries_s: LimitSeconds | None = None
-    """How long two primaries may take writes."""
+    """The longest time for which two primaries may both accept writes."""
 
 
 ANY_TEXT = r"(?s:.*)"
 _INSTALLED_NAME = r"[\w.-]+"
+
+HOSTS_HELP = (
+    "Where to run. lab:N creates N local test hosts made of Linux namespaces, containers:N creates N containers, and "
+    "A,B,C uses existing hosts over SSH."
+)
+"""The start of the help for --hosts. Each command adds its own default."""
 
 
 @dataclass(frozen=True)
@@ -195,26 +201,36 @@ class RunOptions(TypedDict, total=False):
 
     settings: Annotated[
         Mapping[str, Any] | Sequence[str],
-        Flag("Change a setting of the system, or a variable of its Compose file.", "KEY=VALUE"),
+        Flag("Change a setting of the system, or a variable in its Compose file.", "KEY=VALUE"),
     ]
-    plan: Annotated[StrPath, Flag("Use this plan. Other options override it, but can only tighten its limits.")]
+    plan: Annotated[
+        StrPath,
+        Flag(
+            "Read the run's settings from this TOML file, such as the plan.toml of an earlier run. Other options "
+            "override it, but cannot loosen its safety limits."
+        ),
+    ]
     hosts: Annotated[
-        str | Sequence[str], Flag("Create N throwaway hosts, or use existing hosts.", "lab:N|containers:N|A,B,C")
+        str | Sequence[str],
+        Flag(f"{HOSTS_HELP} Compose files and lock tests get a lab by default.", "lab:N|containers:N|A,B,C"),
     ]
     spares: Annotated[
         int,
         Meta(ge=0, le=50),
         Flag(
-            "Keep at least N hosts for servers that join: more throwaway hosts, or the last of your own. Default: as "
-            "many as the schedule needs.",
+            "Reserve at least N hosts for new members in membership changes. Onethrone creates extra hosts, or takes "
+            "the last of your existing ones. Default: as many as the faults need.",
             key="hosts.spares",
         ),
     ]
-    ssh_config: Annotated[StrPath, Flag("The OpenSSH config for the hosts. Default: your own.", key="hosts.ssh_config")]
+    ssh_config: Annotated[
+        StrPath,
+        Flag("The OpenSSH config file for reaching the hosts. Default: your usual SSH config.", key="hosts.ssh_config"),
+    ]
     ssh: Annotated[
         SshTransport,
         Flag(
-            "Connect with paramiko, or with the system's `ssh`, which obeys every line of its config. "
+            "The SSH client to use. openssh runs your `ssh` command, which supports every config option. "
             "Default: paramiko.",
             key="hosts.ssh",
             data=ANY_TEXT,
@@ -222,33 +238,37 @@ class RunOptions(TypedDict, total=False):
     ]
     yes_i_own_these_hosts: Annotated[
         bool,
-        Flag("Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission."),
+        Flag(
+            "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
+        ),
     ]
     trust: Annotated[
         bool,
         Flag(
-            "Use the code, commands and SSH configuration of a run that you did not make here. Without this option "
-            "they are listed, and not run."
+            "Execute the code, commands and SSH configuration in an untrusted run, such as one that somebody sent you. "
+            "Without this option, Onethrone only lists them."
         ),
     ]
     allow_host_clock: Annotated[
-        bool, Flag("Allow the fault host-clock, which sets the hosts' own clocks.", key="hosts.allow_host_clock")
+        bool, Flag("Allow the host-clock fault, which changes a host's system clock.", key="hosts.allow_host_clock")
     ]
     max_down: Annotated[
         MaxDown,
         Flag(
-            "Start no fault that would leave more than N servers down. A server is down until it has rejoined. If the "
-            "plan has a limit too, the lower one applies. Default: no limit."
+            "Never take more than N servers down at once. A server counts as down until it has rejoined. If the "
+            "plan also sets a limit, the lower one applies. Default: no limit."
         ),
     ]
-    never: Annotated[Sequence[str], Flag("Keep faults off this host, as well as those that the plan names.", "HOST")]
+    never: Annotated[
+        Sequence[str], Flag("Never inject faults on this host. Hosts that the plan protects stay protected.", "HOST")
+    ]
     time_limit_s: Annotated[
         float,
         Meta(ge=1, le=WEEK_S),
         Flag(
-            "How long to inject faults and recover, such as 90s or 10m: at least 20 s with the default settings. "
-            "Default: 120 s, or longer for a system with slow elections (NATS: 300 s). "
-            "A system whose timeouts need more than an hour has no default.",
+            "The length of the run, including recovery, such as 90s or 10m. The minimum is 20 s with the default "
+            "settings. Default: 120 s, or longer for systems with slow elections (NATS: 300 s). "
+            "Required if the system's timeouts would make the run last more than an hour.",
             "60s",
             key="time.limit_s",
         ),
@@ -257,7 +277,7 @@ class RunOptions(TypedDict, total=False):
         float,
         Meta(ge=1, le=DAY_S),
         Flag(
-            "How long servers may take to start and elect their first leader, and to restart after a fault. Default: "
+            "How long servers may take to start and elect their first leader, or to restart after a fault. Default: "
             "as long as their health checks allow, and at least 60 s.",
             "5m",
             key="time.start_timeout_s",
@@ -266,8 +286,8 @@ class RunOptions(TypedDict, total=False):
     speedup: Annotated[
         Speedup,
         Flag(
-            "Divide the system's timeouts by N, for more elections in the same time. With a run's folder as "
-            "--schedule, its faults are stretched to match. Default: the plan's, or 1.",
+            "Divide the system's timeouts by N, to fit more elections into a run. When --schedule repeats an earlier "
+            "run, its fault times are scaled to match. Default: the plan's value, or 1.",
             "N",
             key="time.speedup",
         ),
@@ -275,16 +295,16 @@ class RunOptions(TypedDict, total=False):
     low_thresholds: Annotated[
         bool,
         Flag(
-            "Lower the system's thresholds for snapshots and batches, so that a short run reaches them.",
+            "Lower the system's snapshot and batch thresholds, so that a short run reaches them.",
             key="nemesis.low_thresholds",
         ),
     ]
-    seed: Annotated[Seed, Flag("Draw the schedule from this seed. Default: a new one.", key="seed")]
+    seed: Annotated[Seed, Flag("The random seed that generates the faults. Default: a new seed.", key="seed")]
     schedule: Annotated[
         StrPath | ScheduleData,
         Flag(
-            "Run this schedule, in TOML or JSON. Given a run's folder, reuse its plan too; --hosts overrides the "
-            "hosts.",
+            "Inject the faults in this TOML or JSON file instead of random ones. Pass a run's folder to repeat that "
+            "run with the same faults and settings. Add --hosts to repeat it on other hosts.",
             "PATH",
             key="nemesis.schedule",
             data=ANY_TEXT,
@@ -293,8 +313,8 @@ class RunOptions(TypedDict, total=False):
     repeat: Annotated[
         Repeat,
         Flag(
-            "How to repeat a run's held faults: until the cluster has converged again, or for the times that they "
-            "took in that run. Default: conditions.",
+            "Some faults last until the cluster has recovered. When --schedule repeats a run, `conditions` waits for "
+            "recovery again, and `times` waits exactly as long as the original run did. Default: conditions.",
             key="nemesis.repeat",
             data=ANY_TEXT,
         ),
@@ -302,8 +322,8 @@ class RunOptions(TypedDict, total=False):
     faults: Annotated[
         str | Sequence[str],
         Flag(
-            "Inject only these kinds of fault; this also filters a --schedule. Default: the usual kinds that the hosts "
-            "and the system support. Others, such as disk-full and freeze, must be named.",
+            "Inject only these fault types (see `onethrone list faults`). This also filters a --schedule. Default: "
+            "the standard set that the hosts and the system support. Others, such as disk-full and freeze, are opt-in.",
             "A,B",
             key="nemesis.faults",
             data=ANY_TEXT,
@@ -312,32 +332,39 @@ class RunOptions(TypedDict, total=False):
     latency_s: Annotated[
         Latency,
         Flag(
-            "Delay every packet between two hosts by this much, for the whole run, as between regions. The bounds "
-            "grow with it. Default: none.",
+            "Delay every packet between hosts by this much for the whole run, as in a multi-region cluster. Deadlines "
+            "are extended to match. Default: no delay.",
             "50ms",
             key="nemesis.latency_s",
         ),
     ]
     max_lost_writes: Annotated[
         LostWrites,
-        Flag("Fail if a primary loses more than N acknowledged writes. Default: count them.", key="limits.lost_writes"),
+        Flag(
+            "Fail if a primary loses more than N acknowledged writes. Default: only report them.",
+            key="limits.lost_writes",
+        ),
     ]
     max_loss_window_s: Annotated[
         LimitSeconds,
         Flag(
-            "Fail if a primary loses the writes of a longer time. Default: measure it.",
+            "Fail if a primary loses more than this many seconds of writes. Default: only report the loss.",
             "5s",
             key="limits.lost_writes_s",
         ),
     ]
     max_two_primaries_s: Annotated[
         LimitSeconds,
-        Flag("Fail if two primaries take writes for longer. Default: measure it.", "5s", key="limits.two_primaries_s"),
+        Flag(
+            "Fail if two primaries both accept writes for longer than this. Default: only report the overlap.",
+            "5s",
+            key="limits.two_primaries_s",
+        ),
     ]
     guarantees: Annotated[
         Sequence[str | Callable[..., Any]],
         Flag(
-            "Also judge this custom promise: FILE.py:NAME, MODULE:NAME, or an installed one.",
+            "Also check this custom guarantee: FILE.py:NAME, MODULE:NAME, or the name of an installed plug-in.",
             "FILE.py:NAME",
             key="guarantees",
             data=_INSTALLED_NAME,
@@ -346,8 +373,8 @@ class RunOptions(TypedDict, total=False):
     workload: Annotated[
         str | type[Any] | None,
         Flag(
-            "Run this client class of your own in place of the system's usual clients: FILE.py:CLASS, MODULE:CLASS, or "
-            "an installed one. none: no clients. default: the usual ones, whatever the plan says.",
+            "Run your own client class instead of the built-in clients: FILE.py:CLASS, MODULE:CLASS, or the name of an "
+            "installed plug-in. `none` runs no clients. `default` runs the built-in clients, overriding the plan.",
             "FILE.py:CLASS",
             key="workload.client",
             data=_INSTALLED_NAME,
@@ -357,28 +384,30 @@ class RunOptions(TypedDict, total=False):
         float,
         Meta(ge=0.001, le=MAX_RATE_PER_S),
         Flag(
-            "Let the clients do N operations a second in all, half of them writes. Default: 20 writes, and 15 reads on "
-            "each server; 10 operations for attached clusters, system files and your own workload.",
+            "Total client operations per second, half of them writes. Default: 20 writes, plus 15 reads per server. "
+            "For system files, custom workloads and clusters that are already running, the default is 10 in total.",
             "N",
             key="workload.rate_per_s",
         ),
     ]
-    results: Annotated[StrPath, Flag("The folder that holds all runs.")]
+    results: Annotated[StrPath, Flag("The folder in which runs are saved.")]
     name: Annotated[
-        str, Flag("Name of the run's folder in the results. Default: the system's name.", key="name", data=ANY_TEXT)
+        str,
+        Flag("Save the run in this subfolder of the results. Default: the system's name.", key="name", data=ANY_TEXT),
     ]
     store: Annotated[
         StrPath,
         Flag(
-            "Test your own program's election through a lease in this store. `onethrone list stores` lists them.",
+            "The lock service that your program uses, such as etcd or kubernetes (see `onethrone list stores`).",
             "STORE",
         ),
     ]
     candidate: Annotated[
         str,
         Flag(
-            "The program that competes for the lease, and prints ACT while it leads. The files that the command names "
-            "are sent to the hosts. It may begin with an image, such as ghcr.io/me/operator:1.2.",
+            "The command that starts your program. Several copies (the candidates) compete for a lock, and each must "
+            "keep printing ACT while it is the leader. Files named in the command are copied to the hosts. The command "
+            "may start with a container image, such as ghcr.io/me/operator:1.2.",
             "COMMAND",
         ),
     ]
@@ -386,25 +415,39 @@ class RunOptions(TypedDict, total=False):
         float,
         Meta(ge=0.1, le=3600),
         Flag(
-            "How long the candidate's lease lasts; it gets this as ONETHRONE_LEASE_S. Default: the store's usual.",
+            "The lock's lease duration (TTL), which your program receives as ONETHRONE_LEASE_S. Default: a typical "
+            "value for the lock service.",
             "15s",
         ),
     ]
-    stores: Annotated[int, Meta(ge=1, le=9), Flag("Run the store on N hosts. Default: 1.")]
+    stores: Annotated[int, Meta(ge=1, le=9), Flag("Run the lock service on N hosts. Default: 1.")]
     pypi: Annotated[
-        Sequence[str], Flag("Give the candidate this Python package; `bisect` searches the first.", "NAME[==VERSION]")
+        Sequence[str],
+        Flag(
+            "Install this Python package for your program. `onethrone bisect` searches the releases of the first one.",
+            "NAME[==VERSION]",
+        ),
     ]
     upload: Annotated[
         Sequence[StrPath],
-        Flag("Also send this file or folder to the candidate's working directory, or supply one that a pack left out."),
+        Flag(
+            "Copy this file or folder to your program's working directory. When you repeat a packed run, this supplies "
+            "a file that `onethrone pack` left out."
+        ),
     ]
     probe: Annotated[
-        str, Flag("For a candidate that cannot print ACT: a command that exits with 0 on a host that acts.", "COMMAND")
+        str,
+        Flag(
+            "If your program cannot print ACT, run this command on each host instead. It must exit with 0 while that "
+            "host's candidate is the leader.",
+            "COMMAND",
+        ),
     ]
     bug: Annotated[
         str,
         Flag(
-            "Plant this bug in every server, to test the harness itself. none: leave out the bug of the plan.",
+            "Plant a known bug in the built-in server, to check that Onethrone finds it (see `onethrone list bugs`). "
+            "`none` removes the plan's bug.",
             "NAME|none",
             key="ensemble.bug",
             data=ANY_TEXT,
@@ -413,27 +456,29 @@ class RunOptions(TypedDict, total=False):
     heal_after_s: Annotated[
         HealAfter,
         Flag(
-            "How long a host keeps its faults after it loses contact with the controller. Default: 30 s.",
+            "A host that loses contact with Onethrone undoes its faults after this long. Default: 30 s.",
             "30s",
             key="nemesis.heal_after_s",
         ),
     ]
-    keep: Annotated[bool, Flag("Leave the hosts up after the run, with the files of its servers on them.")]
+    keep: Annotated[bool, Flag("Leave the hosts up after the run, and keep the servers' files on them.")]
 
 
 class Options(RunOptions, total=False):
-    """The keywords of `run`, `Cluster` and the pytest marker.  Each means what its flag of `onethrone run` means.
+    """The keyword arguments of `run`, `Cluster` and the pytest marker. They mirror the options of `onethrone run`.
 
-    Some also take Python's own values: `settings` a dict, `hosts` and `faults` a list, `schedule` a list of faults or a
-    whole schedule as a dict, `guarantees` functions, and `workload` a subclass of `Client`, or None for no clients.
-    Without `hosts`, you get a lab of the size that is needed.
+    Some also accept Python objects: `settings` takes a dict, `hosts` and `faults` take a list, `schedule` takes a list
+    of faults or a whole schedule as a dict, and `guarantees` takes functions. `workload` takes a subclass of `Client`,
+    or None for no clients. Without `hosts`, Onethrone creates a lab (local test hosts made of Linux namespaces) of the
+    right size.
     """
 
     system: Annotated[
         StrPath,
         Flag(
-            "The system under test: NAME, NAME@VERSION, compose.yaml, thing.toml, or a plug-in as MODULE:CLASS. To "
-            "mix systems, add HOST=NAME: zookeeper,n3=onethrone. Default: the plan's, or onethrone.",
+            "What to test: a built-in system as NAME or NAME@VERSION (see `onethrone list systems`), a Compose file, a "
+            "TOML system file, or a plug-in as MODULE:CLASS. Add HOST=NAME for a mixed cluster, as in "
+            "zookeeper,n3=onethrone. Default: the plan's system, or onethrone (the built-in test server).",
             "SYSTEM",
         ),
     ]

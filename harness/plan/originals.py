@@ -145,7 +145,7 @@ def notices(plan: Plan) -> Iterator[Text]:
     if not notation.is_file(plan.system):
         live += [plan.system] if ":" in plan.system else []
     elif provenance.in_run(copy := Path(plan.system)):
-        yield f"this runs the saved copy of {copy.name} and its files, from {copy.parent}"
+        yield f"using the saved copy of {copy.name} and its files, from {copy.parent}"
         if original := of(copy):
             yield from _changes(original)
         system = system_of(plan)
@@ -153,7 +153,7 @@ def notices(plan: Plan) -> Iterator[Text]:
             each.upload for host in host_names(plan) for each in system.server(host).needed_programs if each.upload
         ]
     if live:
-        yield f"this runs the current {join_with_and(list(dict.fromkeys(live)))}, of which a run keeps no copy"
+        yield f"using the current version of {join_with_and(list(dict.fromkeys(live)))}, because the run saved no copy"
 
 
 def _changes(original: Original) -> Iterator[Text]:
@@ -165,7 +165,8 @@ def _changes(original: Original) -> Iterator[Text]:
             for item in (value if isinstance(value, list) else [value])
         ]
         yield Message(
-            f"warning: that copy lacks your changes to {join_with_and(changed)}; to test them, repeat the run ",
+            f"warning: the saved copy does not include your changes to {join_with_and(changed)}; ",
+            "to test them, repeat the run ",
             "with " if folder == Path.cwd() else f"in {folder} with ",
             joined(" ", options),
         )

@@ -81,7 +81,9 @@ def refuse_if_too_slow(plan: Plan, system: System, way_out: Text = "") -> None:
     way_out = way_out or Option("time_limit_s", f"{minutes}m")
     raise UsageError(
         explanation(plan, system),
-        remedy=Message("Check the value and its unit. If it is intended, set the length yourself: ", way_out),
+        remedy=Message(
+            "Check the value and its unit. If it is correct, set the run's length explicitly with ", way_out
+        ),
     )
 
 
@@ -149,6 +151,6 @@ def _long_times(profile: Profile) -> list[str]:
     for guarantee, deadline_s in _deadlines_s(profile).items():
         if deadline_s > DERIVED_TIMEOUTS * timeout_s:
             of_store = profile.lease and guarantee == "convergence"
-            times_s[f"the store's bound of {guarantee}" if of_store else f"[guarantees] {guarantee}"] = deadline_s
+            times_s["the lock service's failover deadline" if of_store else f"[guarantees] {guarantee}"] = deadline_s
     least_s = min(LONG_S, max(times_s.values()))
     return [f"{key} is {durations.text(time_s)}" for key, time_s in times_s.items() if time_s >= least_s]

@@ -65,19 +65,19 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A run, before it happens."""
 
     name: str = ""
-    """Its folder in the results.  Default: the system's name."""
+    """The subfolder of the results in which the run is saved. Default: the system's name."""
     seed: Seed = 0
-    """The seed of the schedule."""
+    """The random seed that generates the faults."""
     system: str = registry.DEFAULT
     """The system under test."""
     system_settings: SystemSettings | None = None
     """The system's own settings; None where all of them are its defaults."""
     guarantees: tuple[str, ...] | None = None
-    """Custom promises, as FILE.py:NAME (`harness.plan.custom`)."""
+    """Custom guarantees to check, as FILE.py:NAME (`harness.plan.custom`)."""
     known_limits: tuple[KnownLimit, ...] | None = None
-    """Gray faults under which an outage leaves the run valid."""
+    """Gray failures that the system is known not to survive. An outage during one does not fail the run."""
     images: tuple[str, ...] | None = None
-    """Digests of images, as `NAME:TAG@sha256:HASH`.  A run adds them, and a rerun uses them."""
+    """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

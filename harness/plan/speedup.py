@@ -41,13 +41,13 @@ def why_no_faster(plan: Plan) -> str:
     """What limits `fastest`."""
     settings = own_settings(plan)
     if plan.attach.enabled:
-        return "[attach] takes servers as they are"
+        return "[attach] cannot reconfigure running servers"
     if shortest := timeouts.shortest_values(settings):
         name = min(shortest, key=lambda name: getattr(settings, name) / shortest[name])
         return f"{name} is {getattr(settings, name):g}, and cannot be less than {shortest[name]:g}"
     if registry.is_lease(plan.system):
-        return "the candidates do not take their lease time from a timeout (docs/leases.md)"
-    return "the system does not say which of its settings are timeouts (`[shortest_timeouts]` in a system file)"
+        return "the candidates' lease duration does not come from a timeout setting (see docs/leases.md)"
+    return "none of the system's settings is declared as a timeout (`[shortest_timeouts]` in a system file)"
 
 
 def problems(plan: Plan) -> Iterator[Problem]:
@@ -55,10 +55,10 @@ def problems(plan: Plan) -> Iterator[Problem]:
     if plan.time.speedup == 1:
         return
     if plan.time.speedup > (most := fastest(plan)):
-        advice = f"use at most {most:g}" if most > 1 else "use 1"
+        advice = f"use a speedup of at most {most:g}" if most > 1 else "use a speedup of 1"
         yield Problem("time", "speedup", f"{why_no_faster(plan)}; {advice}")
     elif not own_settings(plan).problems():
-        yield from (Problem("time", "speedup", f"at this speed, {why}") for why in settings_of(plan).problems())
+        yield from (Problem("time", "speedup", f"with this speedup, {why}") for why in settings_of(plan).problems())
 
 
 def changes(plan: Plan) -> str:

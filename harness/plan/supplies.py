@@ -113,7 +113,8 @@ def refuse_other_settings(changes: Sequence[str], plan_file: Path) -> None:
             raise UsageError(
                 f"this run has no masked secret called {name} (it has: {', '.join(names) or 'none'})",
                 where=Option("settings"),
-                remedy="To change a setting, repeat the run with `onethrone run`, and use the new run.",
+                remedy="To change a setting, first repeat the run with `onethrone run --schedule RUN --set KEY=VALUE`. "
+                "Then use the new run.",
             )
 
 
@@ -123,8 +124,10 @@ def describe(item: Item, folder: Path) -> str:
         return f"the secret {item.name}, from --set or {item.variable}"
     path = _beside(folder) / item.name
     if _is_safe_beside(item, folder):
-        return f"{item.name}: {os.path.realpath(path)} OF THIS MACHINE is used, unless --upload names another"
-    return f"{item.name}, only from --upload" if _exists(path) else f"{item.name}, from --upload or beside the pack"
+        return (
+            f"{item.name}: {os.path.realpath(path)} FROM THIS MACHINE will be used, unless --upload names another file"
+        )
+    return f"{item.name}, only from --upload" if _exists(path) else f"{item.name}, from --upload or next to the pack"
 
 
 # ---- finding the supplies --------------------------------------------------------------------------------------------
@@ -158,7 +161,7 @@ def _secrets(items: list[Item], supplies: Supplies) -> dict[Item, str]:
         if item.kind == FILE or value is None:
             continue
         if item.kind == NUMBER and not re.fullmatch(r"-?[0-9]{1,18}", value):
-            raise UsageError(f"the secret {item.name} needs a whole number")
+            raise UsageError(f"the secret {item.name} must be a whole number")
         values[item] = value
     return values
 
@@ -189,9 +192,11 @@ def _supplied_by(upload: str, wanted: list[Item]) -> dict[Item, Path]:
     if found := _with_same_name(path, wanted) or _inside(path, wanted):
         return found
     if not wanted:
-        raise UsageError("this run is not a pack from which files were left out", where=Option("upload"))
+        raise UsageError(
+            "there is nothing to supply, because no files were left out of this run", where=Option("upload")
+        )
     raise UsageError(
-        f"{path} is none of the files that the pack left out: {', '.join(item.name for item in wanted)}",
+        f"{path} does not match any of the files that the pack left out: {', '.join(item.name for item in wanted)}",
         where=Option("upload"),
         remedy=f"If your file has another name, write {wanted[0].name}={upload}.",
     )
@@ -207,7 +212,7 @@ def _with_same_name(path: Path, wanted: list[Item]) -> dict[Item, Path]:
         raise UsageError(
             f"{path} could be {' or '.join(item.name for item in best)}",
             where=Option("upload"),
-            remedy=f"Say which, as in {best[0].name}={path}.",
+            remedy=f"Specify which one, as in {best[0].name}={path}.",
         )
     return {item: path.parents[longest - 1].joinpath(*shared[item]) for item in best}
 
@@ -270,7 +275,7 @@ def _may_be_private(path: Path) -> bool:
 
 def _incomplete(missing: list[Item], systems: list[Path], folder: Path, supplies: Supplies) -> UsageError:
     lines = [f"  {item.name}: {_remedy(item, folder, supplies)}" for item in missing]
-    lines += [f"  {name}: set this variable of the Compose file in the environment" for name in _variables(systems)]
+    lines += [f"  {name}: set this environment variable for the Compose file" for name in _variables(systems)]
     return UsageError(
         "\n".join(["this pack cannot run until you supply what its sender left out:", *lines]), where=str(folder)
     )
@@ -319,10 +324,13 @@ def _completed_system(system: Path, values: Mapping[Item, str]) -> Path:
             _write_folder(folder, contents)
     except OSError as error:
         raise UsageError(
-            f"the pack cannot be completed: {error.strerror}", where=str(error.filename or system)
+            f"cannot add the supplied files and secrets to the pack: {error.strerror}",
+            where=str(error.filename or system),
         ) from None
     except (UnicodeEncodeError, KeyError):
-        raise UsageError("the pack is damaged, or a supplied path or secret is not UTF-8", where=str(system)) from None
+        raise UsageError(
+            "the pack is corrupt, or a supplied path or secret is not valid UTF-8", where=str(system)
+        ) from None
     return folder / system.name
 
 

@@ -20,20 +20,24 @@ def why_not(plan: Plan) -> str:
     """Why no threshold of the plan's system can be lowered; empty if one can."""
     settings = own_settings(plan)
     if plan.attach.enabled:
-        return "[attach] takes servers as they are"
+        return "[attach] cannot reconfigure running servers"
     if lowered(settings):
         return ""
     if marks(settings, Threshold):
         names = ", ".join(in_release(settings))
-        return f"your own settings decide {names}" if names else "this release has no settings for snapshots or batches"
+        return (
+            f"your own settings already determine {names}"
+            if names
+            else "this release has no snapshot or batch settings"
+        )
     if registry.is_compose(plan.system):
-        return "the members have the thresholds of the Compose file, so lower them there"
+        return "the servers' thresholds come from the Compose file, and can only be lowered there"
     if registry.is_lease(plan.system) or plan.system in registry.names():
-        return "the system has no settings for snapshots or batches"
-    return "the system does not say which of its settings are thresholds (`[lowest_thresholds]` in a system file)"
+        return "the system has no snapshot or batch settings"
+    return "none of the system's settings is declared as a threshold (`[lowest_thresholds]` in a system file)"
 
 
 def problems(plan: Plan) -> Iterator[Problem]:
     """Why a run of this system cannot have the low thresholds that its plan asks for."""
     if plan.nemesis.low_thresholds and (why := why_not(plan)):
-        yield Problem("nemesis", "low_thresholds", f"{why}; leave it out")
+        yield Problem("nemesis", "low_thresholds", f"{why}; remove this option")

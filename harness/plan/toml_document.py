@@ -35,7 +35,7 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
     document = toml.read(path, remedy, file_format="campaign plan" if TARGETS in kind.__struct_fields__ else "plan")
     if "start" in document and "patterns" in document:
         raise UsageError(
-            f"{path}: this is a system file, not a plan", remedy=Message("Give it as ", Option("system"), f" {path}")
+            f"{path}: this is a system file, not a plan", remedy=Message("Pass it as ", Option("system"), f" {path}")
         )
     _refuse_old_plan(document, path)
     for table in (document, document.get("nemesis")):
@@ -49,10 +49,10 @@ def _refuse_old_plan(document: Document, path: Path) -> None:
     tables = [document, document.get("hosts"), document.get("nemesis")]
     if keys := [key for table in tables if isinstance(table, dict) for key in table if key in _OLD_KEYS]:
         raise UsageError(
-            f"this plan has keys of a version before 0.4: {', '.join(keys)}",
+            f"this plan uses keys from before Onethrone 0.4: {', '.join(keys)}",
             where=str(path),
-            remedy="Write it anew (docs/plans.md). To repeat an old run, copy its schedule.json to another folder, "
-            "and run that file. `onethrone check` still reads its history.",
+            remedy="Write a new plan (see docs/plans.md). To repeat an old run, copy its schedule.json to another "
+            "folder, and pass that file to --schedule. `onethrone check` can still read the run's history.",
         )
 
 
@@ -155,14 +155,16 @@ def _parse_system(value: Any) -> tuple[str, Document, dict[str, str]]:
     """The system's name, its settings with its release, and the systems of single hosts.  Raises UsageError."""
     text, table = next(iter(value.items())) if isinstance(value, dict) and len(value) == 1 else (value, {})
     if not (isinstance(text, str) and isinstance(table, dict)):
-        raise UsageError(f'name one system, as in {SYSTEM} = "{registry.DEFAULT}" or [{SYSTEM}.{registry.DEFAULT}]')
+        raise UsageError(
+            f'must name exactly one system, as in {SYSTEM} = "{registry.DEFAULT}" or [{SYSTEM}.{registry.DEFAULT}]'
+        )
     default, by_host = notation.parse_ensemble(text)
     name, version, settings = default or notation.SystemSpec(registry.DEFAULT)
     if version and name in registry.names():
         registry.with_version(None, name, version)
     inline = notation.settings_table(settings) | ({"version": version} if version else {})
     if duplicates := sorted(inline.keys() & table.keys()):
-        raise UsageError(f"{duplicates[0]} is given twice, in {text!r} and in its table; leave one out")
+        raise UsageError(f"{duplicates[0]} is set twice, in {text!r} and in the system's table; remove one")
     return name, table | inline, by_host
 
 

@@ -75,19 +75,19 @@ _DATA = {
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
 
 _EFFECTS = {
-    "hosts.ssh_config": "OpenSSH obeys this file, and runs its commands on this machine",
+    "hosts.ssh_config": "OpenSSH reads this file, and runs any commands in it on this machine",
     "hosts.power_command": "this command runs on this machine",
-    "hosts.make": "these hosts are made, and their packages installed",
-    "hosts.ensembles": "these hosts are used or made, and their packages installed",
-    "hosts.directory": "root makes and removes folders here on each host",
-    "attach.start": "root runs this command on each host",
-    "attach.log": "root reads this file on each host",
-    "attach.*": "faults hit this program on each host",
-    "notify.url": "results are sent here, with the values of any environment variables in it",
+    "hosts.make": "these hosts are created, and the listed packages are installed on them",
+    "hosts.ensembles": "these hosts are used or created, and the listed packages are installed on them",
+    "hosts.directory": "folders are created and deleted here on each host, as root",
+    "attach.start": "this command runs as root on each host",
+    "attach.log": "this file is read as root on each host",
+    "attach.*": "faults are injected into this program on each host",
+    "notify.url": "results are sent to this URL, along with the value of any environment variable that it names",
     "install": "this command runs on this machine",
-    **dict.fromkeys(("guarantees", "workload.client"), "Python imports and runs this on this machine"),
-    "link": "files are written and removed through this link",
-    "system.*": "the system gets this setting, and may run what it names",
+    **dict.fromkeys(("guarantees", "workload.client"), "this Python code runs on this machine"),
+    "link": "files are written and deleted through this symlink",
+    "system.*": "this setting is passed to the system, which may execute what it refers to",
 }
 _SSH_KEYWORD = re.compile(
     r"[\s=]*(match|include|hostname|\w*(command|provider|proxy|forward|identity|knownhosts|controlpath|xauth|sendenv))",
@@ -146,11 +146,14 @@ class Untrusted(UsageError):
 
     def __init__(self, path: Path, unsafe: list[UnsafeValue]) -> None:
         self.path, self.unsafe = path, unsafe
-        lines = ["you did not make this run here, or it has changed since, and it contains more than data:"]
+        lines = [
+            "this run is untrusted, because you did not create it here or it was modified afterward. "
+            "It would execute or access the following:"
+        ]
         super().__init__(
             "\n".join([*lines, *listing(unsafe, path.resolve().parent)]),
             where=str(path),
-            remedy=Message("Nothing of this was run. If you have read it and trust it, add ", OPTION, "."),
+            remedy=Message("None of this was executed. If you have reviewed it and trust it, add ", OPTION, "."),
         )
 
 
@@ -186,7 +189,7 @@ def admit(
         if unsafe := [*unsafe_values(admitted), *_left_out(admitted, path.parent), *also, *links]:
             raise Untrusted(path, unsafe)
     if _consent(document) and not quiet:
-        notify(f"{path}: you did not make this run here, so its consent does not count")
+        notify(f"{path}: this run is untrusted, so the permission in its plan to inject faults on hosts is ignored")
     return admitted
 
 
@@ -230,9 +233,9 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
         effect = next((effect for key, effect in _EFFECTS.items() if fnmatchcase(item.key, key)), "")
         inside: Iterable[str] = ()
         if item.is_description:
-            effect, inside = "the commands of this file run on each host", _commands(Path(notation.file_in(item.value)))
+            effect, inside = "the commands in this file run on each host", _commands(Path(notation.file_in(item.value)))
         elif item.is_system:
-            effect = "Python imports or loads this on this machine"
+            effect = "this plug-in or system is loaded on this machine, which can run Python code"
             inside = [line for file in notation.files_in(item.value) for line in _commands(Path(file))]
         elif item.key == "hosts.ssh_config":
             inside = _ssh_lines(folder / item.value)
@@ -361,7 +364,7 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
             if path.is_symlink() and not (target := Path(os.path.realpath(path))).is_relative_to(inside):
                 yield UnsafeValue("link", f"{path.relative_to(folder)} -> {target}")
     except OSError as error:
-        raise UsageError(f"it cannot be read: {error.strerror}", where=str(error.filename or folder)) from None
+        raise UsageError(f"cannot be read: {error.strerror}", where=str(error.filename or folder)) from None
 
 
 # ---- the seal --------------------------------------------------------------------------------------------------------
@@ -430,7 +433,7 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     named = (sources.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
     return [
         *(f"{key} = {value}" for key, value in _strings(shown)),
-        *(f"the store: {line}" for line in ([] if is_store else _store_commands(document, description))),
+        *(f"lock service: {line}" for line in ([] if is_store else _store_commands(document, description))),
         *filter(None, map(_effect_of, programs.of_document(document, description))),
         *(_compose_lines(compose) if compose else ()),
         *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)]) if file != compose),
@@ -441,7 +444,7 @@ def _compose_lines(file: Path) -> list[str]:
     """What a Compose file would run and read.  Compose itself does not see the file."""
     if not _is_in_run(file):
         return [f"{file}: NOT SHOWN (outside the run); its services run on the hosts"]
-    unknown = "this is no copy that Onethrone made, so Compose reads it, with your variables and any file that it names"
+    unknown = "not a copy made by Onethrone, so Compose will read it, your environment variables, and any file it names"
     return copies.listing(file) or [f"{file}: {unknown}:\n{_text(file)}"]
 
 
@@ -449,14 +452,14 @@ def _store_commands(document: dict[str, Any], description: Path) -> list[str]:
     """A run may name any TOML file of yours as its store, so that is shown only if it lies in a run, too."""
     store = store_file(document, description)
     if store and provenance.in_run(description) and not _is_in_run(Path(store.name)):
-        return [f"{store.name}: NOT SHOWN (outside the run); its commands run on the store's hosts"]
+        return [f"{store.name}: NOT SHOWN (outside the run); its commands run on the lock service's hosts"]
     return _commands(Path(store.name), is_store=True) if store else []
 
 
 def _effect_of(program: Program) -> str:
     """What fetching a program does on this machine, beyond a download."""
     if program.upload and not left_out.items_in(program.upload):
-        return f"{os.path.realpath(program.upload)} is uploaded to each host, or the path that the settings give"
+        return f"{os.path.realpath(program.upload)} is uploaded to each host, unless the settings choose another path"
     if program.pypi:
         return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine"
     return ""
@@ -476,7 +479,7 @@ def _ssh_lines(config: Path) -> Iterator[str]:
     for number, file in enumerate(pending):
         text = _content(file).decode(errors="replace")
         if number == _INCLUDES_MAX or not text:
-            yield f"{file}: NOT SHOWN (empty, unreadable, too large, or one of too many); read it yourself"
+            yield f"{file}: NOT SHOWN (empty, unreadable, too large, or too many includes); read it yourself"
         if number == _INCLUDES_MAX:
             return
         for line in text.split("\n"):

@@ -72,7 +72,7 @@ def file_of(path: Path, option: Text = "") -> Path:
         if file.is_file():
             return file
     missing = "schedule" if path.exists() else "such file or folder"
-    problem = f"{path}: there is no {missing}; give a schedule's file, or the folder of a run"
+    problem = f"{path}: there is no {missing}; pass a schedule file or a run's folder"
     raise UsageError(joined(" ", [option, problem]))
 
 
@@ -107,13 +107,13 @@ def complete(data: ScheduleData, servers: int, seed: int, services: Services = N
     """The schedule of this data.  `servers` and `seed` are defaults.  Raises UsageError, naming the fault and key."""
     document = dict(data) if isinstance(data, Mapping) else {"faults": data}
     if not isinstance(document.get("faults"), list | tuple):
-        raise UsageError('needs a list of faults, or a dict with such a list as "faults"', where="schedule")
+        raise UsageError('must be a list of faults, or a dict with such a list under "faults"', where="schedule")
     try:
         document = schedules.decode(json.dumps(document), "schedule")
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     except (TypeError, ValueError):
-        raise UsageError("it can hold only dicts, lists, strings and numbers", where="schedule") from None
+        raise UsageError("must contain only dicts, lists, strings and numbers", where="schedule") from None
     for rename in toml.upgrade(document, "schedule", "schedule", quiet=True):
         _old_api.warn(_old_files.dotted(rename.old), _old_files.dotted(rename.new))
     return _build(document, "schedule", (), servers, seed, services)
@@ -140,7 +140,9 @@ def _build(
     array = "faults" if "faults" in document else "fault"
     records = document.pop(array, None)
     if not isinstance(records, list):
-        raise UsageError(f"{where}: a schedule needs its faults, each under a line [[fault]] (docs/schedules.md)")
+        raise UsageError(
+            f"{where}: the schedule has no faults; start each one with a [[fault]] line (see docs/schedules.md)"
+        )
     reader = _FaultReader(array)
     for record in records:
         reader.read(_with_hosts(record, services) if services else record)
@@ -158,10 +160,10 @@ def _build(
         unknown = schedule.unknown_hosts([*hosts, *spares, *services.values()])
         problems += [Problem("", "", f"{wrong.fault}: {wrong.message}") for wrong in unknown]
     if len(problems) > PROBLEMS_MAX:
-        problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
+        problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more errors")]
     if services and any(problem.key in _TARGET_KEYS for problem in problems):
         members = {host: name for name, host in services.items()}  # its own name comes after its aliases
-        problems.append(Problem("", "", f"a target may also be a name: {', '.join(members.values())}"))
+        problems.append(Problem("", "", f"you can also target these services by name: {', '.join(members.values())}"))
     toml.refuse(where, problems)
     return schedule
 
@@ -218,10 +220,10 @@ class _FaultReader:
         position = len(self.faults) + 1
         table, problems = f"{self._array} {position}", list[Problem]()
         if not isinstance(record, dict):
-            problems.append(Problem(table, "", f"needs a table of keys, not {toml.describe_value(record)}"))
+            problems.append(Problem(table, "", f"must be a table, not {toml.describe_value(record)}"))
             record = {}
         elif "type" not in record:
-            problems.append(Problem(table, "type", f"it is missing; there are: {', '.join(FAULT_TYPES)}"))
+            problems.append(Problem(table, "type", f"this key is required (choose from: {', '.join(FAULT_TYPES)})"))
         fields: Document = {"id": f"f{position}", "type": ""} | _fields(record, table, problems)
         problems += (Problem(table, key, message) for key, message in self._set_times(fields))
         fault = _with_usual_targets(Fault(**fields))
@@ -248,7 +250,10 @@ class _FaultReader:
             fields.setdefault("for_s", STEP_S)
         relations = {key: fields.pop(key) for key in ("with", "after") if fields.get(key) not in (None, "", CONVERGED)}
         if fields.pop("with", "") or len(relations) > 1:
-            yield "with", "needs the id of an earlier fault, and cannot be combined with an `after` that names a fault"
+            yield (
+                "with",
+                "must be the ID of an earlier fault, and cannot be combined with an `after` that names a fault",
+            )
         for key, name in list(relations.items())[:1]:
             other = self._earlier.get(name.removeprefix("@"))
             choices = [*self._earlier, CONVERGED] if key == "after" else list(self._earlier)
@@ -257,7 +262,7 @@ class _FaultReader:
             elif key == "after" and other.for_s is None and FAULT_TYPES[other.type].changes_members:
                 fields |= {"at_s": round(_end_s(other) + fields.get("at_s", STEP_S), 9), "after": CONVERGED}
             elif key == "after" and other.for_s is None:
-                yield key, f'{other.id} is permanent; give it a length with `for`, or write with = "{other.id}"'
+                yield key, f'{other.id} never ends; give it a duration with `for`, or write with = "{other.id}"'
             else:
                 origin_s = _end_s(other) if key == "after" else other.at_s
                 fields["at_s"] = round(origin_s + fields.get("at_s", 0.0), 9)
@@ -273,7 +278,9 @@ def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
     hints = {**dict.fromkeys(_SHORT_KEYS, Any), **toml.hints_of(Fault), "with": str, **dict.fromkeys(names, Any)}
     long_keys = {_SHORT_KEYS.get(key, key): key for key in record}
     problems += (
-        Problem(table, key, f"{long} is given too") for key, long in _SHORT_KEYS.items() if {key, long} <= {*record}
+        Problem(table, key, f"this is short for {long}, which is also set; remove one")
+        for key, long in _SHORT_KEYS.items()
+        if {key, long} <= {*record}
     )
     document = {long: record[key] for long, key in long_keys.items()}
     if isinstance(when := document.get("when"), str | dict):
@@ -313,7 +320,7 @@ def _explain(fault: Fault, error: faults.FaultError) -> str:
     """For a misspelled target, the closest one says more than the list of all."""
     if error.field == "targets" and fault.targets.isidentifier() and targets.problem(fault.targets):
         closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)
-        return f"there is no target {fault.targets!r:.50}{closest}; a host is host:NAME, and an earlier fault is @ID"
+        return f"unknown target {fault.targets!r:.50}{closest}; write host:NAME for a host, or @ID for an earlier fault"
     return str(error)
 
 

@@ -147,14 +147,14 @@ def exchange(run: Path) -> Exchange:
     size = sum((run / host / JOURNAL).stat().st_size for host in hosts)
     if size > JOURNALS_BYTES_MAX:
         raise UsageError(
-            f"the journals have {size // 1_000_000} MB, too many to be repeated for their messages",
+            f"the journals are too large ({size // 1_000_000} MB) to reconstruct the messages between servers",
             where=str(run),
             remedy=f"The limit is {JOURNALS_BYTES_MAX // 1_000_000} MB. "
-            "To read one journal of any size, use onethrone replay RUN --server HOST.",
+            "To read a single journal of any size, use `onethrone replay RUN --server HOST`.",
         )
     history, ensemble, states, complete, _ = read_history(run)
     if history is None:
-        raise UsageError("there is no history, so the messages have no times", where=str(run))
+        raise UsageError("the run has no history, so the times of its messages are unknown", where=str(run))
     result = Exchange(hosts)
     names = {about.get("sid", -1): host for host, about in ensemble.items()}
     descriptions: dict[tuple[str, str, str], int] = {}
@@ -170,12 +170,12 @@ def exchange(run: Path) -> Exchange:
         known_until[host] = _FOREVER
         if replayed.damage or replayed.difference is not None:
             known_until[host] = replayed.times.at(tracker.line, tracker.now) or 0
-            reason = replayed.damage or f"line {tracker.line + 1} of its journal does not repeat"
+            reason = replayed.damage or f"line {tracker.line + 1} of its journal replays differently"
             tracker.cut()
-            result.notes.append(f"{host}'s messages are known up to {known_until[host] / 1e9:.3f} s: {reason}")
+            result.notes.append(f"{host}'s messages are known only up to {known_until[host] / 1e9:.3f} s: {reason}")
     silent = [host for host in ensemble if host not in hosts]
     if silent:
-        result.notes.append(f"there is no journal of {', '.join(silent)}: messages from and to it are not known")
+        result.notes.append(f"no journal for {', '.join(silent)}, so messages to and from there are not shown")
     result.descriptions = list(descriptions)
     _match(result, ends, known_until)
     return result
@@ -370,7 +370,7 @@ def _match(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, 
     )
     if unknown:
         omitted = plural(unknown, "message is", "messages are")
-        result.notes.append(f"{omitted} left out: nobody knows whether they arrived")
+        result.notes.append(f"{omitted} not shown, because delivery is unknown")
 
 
 def _directions(ends: list[_ConnectionEnd]) -> Iterator[tuple[_ConnectionEnd, str, _ConnectionEnd | None]]:

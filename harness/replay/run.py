@@ -61,11 +61,11 @@ class Replay:
 
     def text(self, *, verbose: bool = False) -> str:
         """For a terminal: the earliest difference, or with `verbose` each server's, and then the result."""
-        unreplayed = [f"{host}: there is no journal of it" for host in self.missing]
-        unreplayed += [f"{host}: {name} keeps no journal" for host, name in self.without.items()]
+        unreplayed = [f"{host}: its journal is missing" for host in self.missing]
+        unreplayed += [f"{host}: {name} does not write a journal" for host, name in self.without.items()]
         rows: list[Row] = [
             ("Servers", map(_describe_server, self.servers) if verbose else ()),
-            ("Damage", self.damaged),
+            ("Corrupted", self.damaged),
             ("Verdict", self._describe_second_check(verbose)),
             ("Not tested", unreplayed),
             ("Notes", [*self.notes, *(note for server in self.servers for note in server.notes)]),
@@ -79,20 +79,20 @@ class Replay:
             return []
         violations = f", with {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
         word = {True: "passed", False: "failed", "unknown": "inconclusive"}[self.verdict.valid]
-        same = "NOT that of the recorded transitions" if self.verdict_same is False else "the same"
+        same = "DIFFERENT from the recorded run" if self.verdict_same is False else "same as the recorded run"
         return [f"{same}: {word}{violations}", self.verdict.summary if verbose else ""]
 
     def _summary(self) -> str:
         servers = plural(len(self.servers), "server")
         if self.differences:
-            return f"Not the same: {len(self.differences)} of {servers} behaved differently."
+            return f"The replay differs: {len(self.differences)} of {servers} did not behave as recorded."
         if self.damaged:
-            return f"Damaged: {len(self.damaged)} of {plural(len(self.servers), 'journal')} are not what was written."
+            return f"The replay failed: corruption in {len(self.damaged)} of {plural(len(self.servers), 'journal')}."
         inputs, effects = sum(s.inputs for s in self.servers), sum(s.effects for s in self.servers)
         transitions = sum(server.transitions for server in self.servers)
         return (
-            f"The same: {plural(inputs, 'input')} gave the same {plural(effects, 'effect')} and "
-            f"{plural(transitions, 'transition')} on {servers}."
+            f"The replay matches: {plural(inputs, 'input')} produced the same {plural(effects, 'effect')} and "
+            f"{plural(transitions, 'state transition')} on {servers}."
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -126,8 +126,8 @@ class Replay:
 def _describe_server(server: ServerReplay) -> str:
     parts = {"input": server.inputs, "start": server.starts, "transition": server.transitions, "effect": server.effects}
     counts = ", ".join(plural(count, noun) for noun, count in parts.items())
-    status = "the same" if server.same else "DAMAGED" if server.damage else "DIFFERENT"
-    cut = f"; {plural(server.cut_short, 'transition was', 'transitions were')} cut short by a crash"
+    status = "matches" if server.same else "CORRUPTED" if server.damage else "DIFFERENT"
+    cut = f"; {plural(server.cut_short, 'transition was', 'transitions were')} not recorded because of a crash"
     return f"{server.host}: {status}: {counts}{cut if server.cut_short else ''}"
 
 
@@ -156,7 +156,8 @@ def replay_run(
     replay = Replay(run, servers, [host for host in silent if host not in without], notes, without)
     if others := set().union(*(server.codes for server in servers)) - {agent.code_version(), ""}:
         replay.notes.append(
-            f"another version of the server ran: {', '.join(sorted(others))}; this is {agent.code_version()}"
+            f"the run used a different version of the server ({', '.join(sorted(others))}) "
+            f"than this replay ({agent.code_version()})"
         )
     if history is not None and replay.same and only is None and bug is None and not replay.missing:
         _check_again(replay, history, guarantees)
@@ -166,16 +167,16 @@ def replay_run(
 def journals(run: Path, only: str | None = None) -> list[str]:
     """The hosts of the run's folder that have a journal, in the order of their numbers.  Raises UsageError."""
     if not run.is_dir():
-        raise UsageError(f"{run}: there is no such folder", remedy="Give the folder of a run, such as results/latest.")
+        raise UsageError(f"{run}: no such folder", remedy="Pass the folder of a run, such as results/latest.")
     hosts = sorted((path.parent.name for path in run.glob(f"*/{JOURNAL}")), key=lambda name: (len(name), name))
     if not hosts:
         raise UsageError(
-            f"{run}: no host's folder in it has a {JOURNAL}, so there is nothing to replay",
-            remedy="Give the folder of a run of Onethrone's own server; other systems keep no journal."
-            + (f" Repeat its faults with `{rerun_command(run)}`." if (run / "schedule.json").is_file() else ""),
+            f"{run}: no host folder contains a {JOURNAL}, so there is nothing to replay",
+            remedy="Only runs of the built-in server can be replayed, because other systems do not write a journal."
+            + (f" To rerun the same faults, use `{rerun_command(run)}`." if (run / "schedule.json").is_file() else ""),
         )
     if only is not None and only not in hosts:
-        raise UsageError(f"--server {only}: {run} has no journal of it; there are: {', '.join(hosts)}")
+        raise UsageError(f"--server {only}: {run} has no journal for this server; choose from: {', '.join(hosts)}")
     return hosts if only is None else [only]
 
 
@@ -185,7 +186,7 @@ States = dict[str, list[tuple[Any, Op | None]]]
 def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], States, bool, list[str]]:
     """Return the history, its ensemble, each host's states, whether it has all events, and notes. Raises UsageError."""
     if not (run / "history.jsonl").exists():
-        return None, {}, {}, False, ["there is no history; times are not known, and nothing is judged"]
+        return None, {}, {}, False, ["the run has no history, so times are unknown and no guarantees are checked"]
     history = read(run)
     ensemble: dict[str, dict[str, Any]] = {}
     states: States = {}
@@ -210,9 +211,9 @@ def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], 
         raise UsageError(str(error)) from None
     if not has_ops:  # nothing can be held against it, and what came out again would be called the same
         raise UsageError(
-            "there is no op in it",
+            "the history is empty",
             where=str(history.path),
-            remedy="Put the run's history back, or remove the file: without one the journals alone are repeated.",
+            remedy="Restore the run's history, or delete the file to replay only the journals.",
         )
     return history, ensemble, states, complete and not history.missing, list(history.notes)
 
@@ -243,8 +244,8 @@ def _events(path: Path) -> list[Any] | None:
             except (*JSON_ERRORS, KeyError, TypeError) as error:
                 if not line.endswith(b"\n"):
                     break  # cut by a crash
-                reason = describe_json_error(error) if isinstance(error, JSON_ERRORS) else "it has no f, or no value"
-                raise UsageError(f"{path}:{number}: not an event: {reason}") from None
+                reason = describe_json_error(error) if isinstance(error, JSON_ERRORS) else "'f' or 'value' is missing"
+                raise UsageError(f"{path}:{number}: invalid event: {reason}") from None
     return states
 
 
@@ -252,7 +253,7 @@ def _check_again(replay: Replay, history: History, guarantees: CustomGuarantees 
     try:
         read_history = check(history.path, guarantees=guarantees)
     except HistoryError as error:
-        raise UsageError(str(error), remedy="Put the run's history back, or remove the file.") from None
+        raise UsageError(str(error), remedy="Restore the run's history, or delete the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
     ops = (msgspec.structs.replace(op, value=repeated.get(op.index, op.value)) for op in history)
     replay.verdict = check_table(load(ops), history.path, history, guarantees)

@@ -51,7 +51,7 @@ WRONG_TYPE = (
     ArithmeticError,
 )
 """The errors that a line with a valid CRC can cause if another program wrote it."""
-WRONG_FIELD = "whole, but a field of it is not of the kind that belongs there"
+WRONG_FIELD = "the checksum is valid, but a field has the wrong type"
 
 
 @dataclass
@@ -72,7 +72,7 @@ class Difference:
             f"{self.host}: {self.problem}, at {self.host}/{JOURNAL}:{self.line}{when}",
             f"  input:    {self.input}",
         ]
-        for name, descriptions in (("recorded", self.recorded), ("repeated", self.repeated)):
+        for name, descriptions in (("recorded", self.recorded), ("replayed", self.repeated)):
             first, *rest = descriptions or ["nothing"]
             lines += [f"  {name}: {first}", *(f"            {line}" for line in rest)]
         return lines
@@ -150,7 +150,7 @@ class _Entries(Iterator[Entry]):
         files.open_file(self._path).close()  # what reads a journal would wait for a pipe
         for line, entry in enumerate(journal.read(str(self._path), note), 1):
             if entry.now.bit_length() > 63:
-                raise JournalError("its time is beyond that of any clock", f"{self._path}:{line}")
+                raise JournalError("the timestamp is out of range", f"{self._path}:{line}")
             if isinstance(entry, Start):
                 try:  # text that is multiplied to nanoseconds takes gigabytes
                     msgspec.convert(asdict(entry.config), Config)
@@ -167,7 +167,7 @@ class _Entries(Iterator[Entry]):
             raise UsageError(
                 f"cannot be read: {error.strerror}",
                 where=str(self._path),
-                remedy=f"A server's {JOURNAL} is a file; fetch it again from the run that wrote it.",
+                remedy=f"{JOURNAL} must be a regular file. Copy it again from the original run.",
             ) from None
 
     def __next__(self) -> Entry:
@@ -293,7 +293,7 @@ def replay_host(
         result.damage = f"{path}:{step.line if step else 1}: {WRONG_FIELD}"
     if step is None and result.same:
         empty = path.stat().st_size == 0
-        problem = "the journal is empty; fetch it again, or remove it" if empty else "there is no whole line in it"
+        problem = "the journal is empty; copy it again, or delete it" if empty else "the journal has no complete line"
         result.damage = f"{path}: {problem}"
     return result
 
@@ -311,7 +311,9 @@ def _steps_until_failure(path: Path, bug: str | None, result: ServerReplay) -> I
         raise
     except Exception as error:  # noqa: BLE001 - the core fails on an input that it handled in the run
         failure = f"{type(error).__name__}: {error}"
-        result.difference = Difference(result.host, line + 1, None, "of this line", "the core fails", [], [failure])
+        result.difference = Difference(
+            result.host, line + 1, None, "see this journal line", "the protocol code raised an exception", [], [failure]
+        )
 
 
 def _missing_transition(
@@ -319,7 +321,7 @@ def _missing_transition(
 ) -> Difference | None:
     for record in records:
         if record.next is not None:
-            problem = f"a transition of {record.name} never came out"
+            problem = f"the replay did not produce a transition recorded in {record.name}"
             return _difference(last, result, problem, [_recorded_transition(record.next)], [])
     return None
 
@@ -329,7 +331,7 @@ def _recorded_transition(value: Any) -> str:
     try:
         return describe.transition(value)
     except WRONG_TYPE:
-        return "one with a field that is not of the kind that belongs there"
+        return "a malformed transition (a field has the wrong type)"
 
 
 def _effects_differ(path: Path, step: ReplayedStep, result: ServerReplay) -> Difference | None:
@@ -350,7 +352,7 @@ def _recorded_effects(path: Path, differs: ReplayedStep) -> list[str]:
                 break
     except Exception:  # noqa: BLE001 - another version of the core, on inputs that were not made for it
         pass
-    return [f"effects with the digest {differs.entry.effects}; which they were, the journal does not say"]
+    return [f"effects with the digest {differs.entry.effects} (the journal stores only the digest)"]
 
 
 def _transitions_differ(
@@ -367,7 +369,7 @@ def _transitions_differ(
             matches, op = record.take(value, may_be_missing=step.is_last_of_process)
             if not matches:
                 recorded = [
-                    f"{record.name}: " + ("nothing more" if expected is None else _recorded_transition(expected))
+                    f"{record.name}: " + ("no more transitions" if expected is None else _recorded_transition(expected))
                 ]
                 return _difference(step, result, "a transition differs", recorded, [describe.transition(value)])
             if op is not None:

@@ -32,7 +32,7 @@ class Position:
         self.line: int | None = None
         self.ns = 0
         if text.startswith("-"):
-            raise UsageError(f"--until {text!r}: a run begins at 0 s; give a run time from there on, such as 12.5s")
+            raise UsageError(f"--until {text!r}: the time cannot be negative; use a time into the run, such as 12.5s")
         try:
             if text.startswith("line:"):
                 self.line = int(text.removeprefix("line:"))
@@ -41,9 +41,9 @@ class Position:
             else:
                 raise ValueError(text)
         except (ValueError, OverflowError):
-            raise UsageError(f"--until {text!r}: give a run time such as 12.5s, or a line such as line:812") from None
+            raise UsageError(f"--until {text!r}: expected a time such as 12.5s, or a line such as line:812") from None
         if self.line is not None and self.line < 1:
-            raise UsageError(f"--until {text!r}: a journal's first line is line:1; give that or a later one")
+            raise UsageError(f"--until {text!r}: line numbers start at line:1")
 
     def is_before(self, line: int, time: int | None) -> bool:
         """Whether this position lies before the input at `line`, whose run time is `time`."""
@@ -108,9 +108,9 @@ def step_through(
         raise UsageError(str(error)) from None
     except WRONG_TYPE:
         raise UsageError(
-            f"{path}:{current_line}: the core cannot take this input",
-            remedy="The journal may be damaged, or of another version. "
-            f"Stop before it: --until line:{current_line - 1}",
+            f"{path}:{current_line}: the server's protocol code cannot process this input",
+            remedy="The journal may be corrupted, or from a different version. "
+            f"To stop before this line, use --until line:{current_line - 1}",
         ) from None
     write("\n".join(ending))
     return same
@@ -122,7 +122,9 @@ def _clock_map(run: Path, host: str, until: Position | None) -> ClockMap:
     if replayed.damage and not replayed.inputs:
         raise UsageError(replayed.damage)
     if until is not None and until.line is None and replayed.times.at(1, 0) is None:
-        raise UsageError(f"{run}: no run time is known of {host}'s inputs", remedy="Give lines, such as line:812.")
+        raise UsageError(
+            f"{run}: the times of {host}'s inputs are unknown", remedy="Use a line number instead, such as line:812."
+        )
     return replayed.times
 
 
@@ -130,8 +132,8 @@ def _describe_end(
     host: str, last: ReplayedStep | None, times: ClockMap, origin_ns: int, until: Position | None
 ) -> list[str]:
     if last is None:
-        return [f"{host}: no input lies before {until.text if until else 'the end'}"]
-    heading = f"{host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}, its full state:"
+        return [f"{host}: there are no inputs before {until.text if until else 'the end'}"]
+    heading = f"Full state of {host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}:"
     return ["", heading, *(f"  {name}: {value}" for name, value in describe.state(last.server, origin_ns).items())]
 
 
@@ -146,7 +148,7 @@ def _describe_step(
     lines = ["", f"line {step.line}{_clock(times.at(step.line, step.entry.now))}  {describe_input(step)}"]
     lines += [f"    => {describe.effect(effect, step.names, step.entry.now)}" for effect in step.effects]
     if digest(step.effects) != step.entry.effects:
-        lines.append("    !! these effects are not the recorded ones")
+        lines.append("    !! these effects differ from the recording")
     if full_state:
         return lines + [f"       {name}: {value}" for name, value in state.items()]
     return lines + [f"       {change}" for change in describe.changes(before, state)]
@@ -166,7 +168,9 @@ class _Prompt:
         if self._waits_for == "c" or (self._waits_for == "t" and not transition):
             return True
         while True:
-            answer = self._ask("[Enter, s, t, c, q] ").strip().lower()
+            answer = (
+                self._ask("[Enter: step, s: show state, t: next transition, c: continue, q: quit] ").strip().lower()
+            )
             if answer != "s":
                 self._waits_for = answer
                 return answer != "q"

@@ -166,7 +166,9 @@ def _of_incident(view: Row, incident: IncidentView, run: _Run, verdict: Verdict)
     groups = [own | other for own, other in zip(data["groups"], others, strict=True)]
     data = data | first | {"groups": groups} | incident_page.run_data(incident, timeline.run.imported, timeline, is_cut)
     if is_cut:
-        view["notes"].append("The history is too long for this page. The servers' lanes cover only a part of it.")
+        view["notes"].append(
+            "The history is too long for this page, so the timeline shows only part of each server's states."
+        )
     return {"incident": incident, "comparison": None, "data": data, "run": view["run"] | {"ops": verdict.run["ops"]}}
 
 
@@ -376,11 +378,13 @@ def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
     notes += [scenarios.describe(verdict.scenarios)] if verdict.scenarios else []
     notes += [note for note in run.reader_notes if note not in notes]
     if not verdict.reasons and not (run.timeline.end and run.timeline.end.complete):
-        notes.append("The history is incomplete: the run was killed, or it is still going on.")
+        notes.append("The history is incomplete: the run was killed or is still in progress.")
     if lanes.texts.full:
-        notes.append("Some reasons and votes were left out to keep this file small; they are in the history.")
+        notes.append(
+            "Some votes and reasons for state changes were omitted to keep this page small. See history.jsonl."
+        )
     if lanes.evidence.full:
-        notes.append("Some evidence was left out to keep this file small; it is in the history.")
+        notes.append("Some election evidence was omitted to keep this page small. See history.jsonl.")
     return [visible(note) for note in notes]
 
 

@@ -35,9 +35,9 @@ _NAMES = {
     "read": "reads",
     "read-all": "final reads",
     "connect": "failed connections",
-    "repeats": "final reads that repeat values",
+    "repeats": "final reads with duplicate values",
     "append": "appends",
-    "read-list": "reads of lists",
+    "read-list": "list reads",
 }
 
 
@@ -117,7 +117,7 @@ class ClientRequests:
         for f in sorted({f for f, _ in counts}):
             ok, failed, sent = counts[f, "ok"], counts[f, "fail"], counts[f, "invoke"]
             unknown = max(counts[f, "info"], sent - ok - failed)
-            name = f"{f.removeprefix(PREFIX)} (yours)" if f.startswith(PREFIX) else _NAMES.get(f, f)
+            name = f"{f.removeprefix(PREFIX)} (custom)" if f.startswith(PREFIX) else _NAMES.get(f, f)
             rows.append(RequestRow(visible(name), ok + failed + unknown, ok, failed, unknown))
         errors = self._errors.most_common(ERRORS_SHOWN)
         return ClientView(rows, [(truncate(visible(error), 200), count) for error, count in errors])

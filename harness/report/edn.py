@@ -40,10 +40,10 @@ def checked_ops(history: History) -> Iterator[Op]:
     op = None
     for line, op in enumerate(history, 1):
         if nests_too_deep(op.value) or nests_too_deep(op.more):
-            raise HistoryError(history.path, line, f"it nests more than {LEVELS_MAX} levels")
+            raise HistoryError(history.path, line, f"the op is nested more than {LEVELS_MAX} levels deep")
         yield op
     if op is None:
-        raise HistoryError(history.path, None, "there is no op in it")
+        raise HistoryError(history.path, None, "the history has no ops")
 
 
 def edn(ops: Iterable[Op]) -> Iterator[str]:

@@ -33,8 +33,8 @@ LINES_MAX = 2_000
 REASON_START = 30
 """Number of characters by which a reason is found in the log, where it may take several lines."""
 
-_PAST = {"was": "was", "had": "had", "lost": "lost", "crashed": "crashed", "gave": "gave", "stepped": "stepped"}
-_PRESENT = {"was": "is", "had": "has", "lost": "loses", "crashed": "crashes", "gave": "give", "stepped": "steps"}
+_PAST = {"was": "was", "had": "had", "lost": "lost", "crashed": "crashed", "stopped": "stopped", "stepped": "stepped"}
+_PRESENT = {"was": "is", "had": "has", "lost": "loses", "crashed": "crashes", "stopped": "stop", "stepped": "steps"}
 _EXPLAINS = re.compile(
     r"(?:higher|newer|greater) (?:term|epoch)|\bstep(?:s|ped|ping)? ?down|lost (?:quorum|leadership)|leadership lost",
     re.IGNORECASE,
@@ -47,13 +47,13 @@ def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
 
 
 def describe_loss(loss: Loss, words: Vocabulary, in_explanation: bool = False) -> str:
-    """Such as `n1 was cut off from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
+    """Such as `n1 was isolated from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
     tense, leadership = _PRESENT if in_explanation else _PAST, loss.leadership
     fields = tense | {
         "old": f"{leadership.host}, {describe_leadership(leadership, words)}," if in_explanation else leadership.host,
         "hit": f"{tense['had']} just been" if loss.inferred else tense["was"],
         "lost": f"{tense['had']} just lost" if loss.inferred else tense["lost"],
-        "gave": "gives" if in_explanation and len(loss.servers) == 1 else tense["gave"],
+        "stopped": "stops" if in_explanation and len(loss.servers) == 1 else tense["stopped"],
         "probably": "probably " if loss.inferred else "",
         "servers": join_names(list(loss.servers)),
         "epoch": words.epoch + ("" if loss.epoch is None else f" {loss.epoch}"),
@@ -64,7 +64,7 @@ def describe_loss(loss: Loss, words: Vocabulary, in_explanation: bool = False) -
         and loss.cause not in ("removed", "disrupted")
         and (not loss.fault or loss.fault.id != loss.change.step.fault)
     ):
-        circumstances += f", while {change_name(loss.change)} {tense['was']} undecided"
+        circumstances += f", while {change_name(loss.change)} {tense['was']} pending"
     return visible(f"{CAUSES[loss.cause].in_run.format_map(fields)}{circumstances}.")
 
 
@@ -90,18 +90,18 @@ def _names(faults: Sequence[InjectedFault]) -> str:
 
 
 def describe_activity(activity: Activity, words: Vocabulary, in_explanation: bool = False) -> str:
-    """What follows a server's name: `campaigned up to term 9 for 8.70 s, with no answers from n2 (partition f1)`."""
+    """What follows a server's name: `requested votes (up to term 9) for 8.70 s, unable to reach n2 (partition f1)`."""
     leader, (was, ed) = activity.leader or f"a {words.leader}", ("is", "s") if in_explanation else ("was", "ed")
     action = {
         "down": f"{was} down",
         "paused": f"{was} paused",
         "starting": f"{was} starting",
         "looking": f"{was} {words.looking}",
-        "campaigning": f"campaign{ed} up to {words.epoch} {activity.epoch}",
+        "campaigning": f"request{ed} votes (up to {words.epoch} {activity.epoch})",
         "joining": f"{was} joining {leader}",
         "following": f"follow{ed} {leader}",
         "elected": f"{was} the elected {words.leader}",
-        "leading": f"act{ed} as the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
+        "leading": f"{was} the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
     }[activity.doing]
     text = f"{action} for {duration(activity.duration_ns)}{_waiting_for(activity, words)}"
     if activity.faults and not in_explanation:
@@ -115,24 +115,24 @@ def _waiting_for(activity: Activity, words: Vocabulary) -> str:
     peers, doing = join_names(list(activity.unreachable)), activity.doing
     if activity.backoff_ns:
         delay = duration(activity.backoff_ns)
-        return f", probably waiting for TCP, which had backed off: a retry was {delay} away when the fault ended"
+        return f", probably delayed by TCP backoff (the next retransmission was {delay} away when the fault ended)"
     if activity.unreachable:
-        return ", out of contact with it" if activity.leader else f", with no answers from {peers}"
+        return f", unable to reach {peers}"
     if doing == "down" and not activity.faults:
-        return ", with no fault to explain it"
+        return ", although no fault had stopped it"
     is_syncing = activity.state.phase == "synchronization"
     return {
-        "campaigning": ", waiting for votes",
+        "campaigning": ", waiting for a majority",
         "looking": ", waiting for a quorum to agree" if words.zab else "",
-        "joining": f", waiting for its {'data' if is_syncing else words.epoch}",
+        "joining": ", waiting to be synchronized" if is_syncing else f", waiting for the new {words.epoch}",
         "elected": f", waiting for a quorum to acknowledge its {'data' if is_syncing else words.epoch}",
     }.get(doing, "")
 
 
 def describe_activities(host: str, activities: Sequence[Activity], words: Vocabulary) -> str:
     """One sentence for a server, with its activities in order."""
-    clauses = [describe_activity(activity, words) for activity in activities] or ["had not reported yet"]
-    return f"{visible(host)} {'; it '.join(clauses)}."
+    clauses = [describe_activity(activity, words) for activity in activities] or ["had not reported its state yet"]
+    return f"{visible(host)} {'. It '.join(clauses)}."
 
 
 def quote_of(loss: Loss, logs: ServerLogs) -> Quote | None:

@@ -141,7 +141,7 @@ def _with_change(cause: Diagnosis, roster: Roster) -> Diagnosis:
     undecided = [change for change in roster.changes.values() if change.is_undecided(*cause.moment)]
     if not undecided:
         return cause
-    return cause._replace(why=f"{cause.why}; {undecided[-1].noun} was undecided at the time")
+    return cause._replace(why=f"{cause.why}. At the time, {undecided[-1].noun} was still pending")
 
 
 def _most_important(candidates: Iterable[ExplanationLine | None]) -> list[ExplanationLine]:

@@ -40,13 +40,15 @@ def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
 
 
 def describe_isolation(fault: InjectedFault) -> str:
-    """`n3 is cut off from n1 and n2`, if the fault has two sides; else empty."""
+    """`n3 is isolated from n1 and n2`, if the fault has two sides; else empty."""
     if (both := sides(fault)) is None:
         return ""
     smaller, larger = both
-    verb = "refused by" if is_refusal(fault.type) else "cut off from"
-    port = on_port(fault.parameters)
-    return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}{port}"
+    if is_refusal(fault.type):
+        verb = "gets connection resets from" if len(smaller) == 1 else "get connection resets from"
+    else:
+        verb = "is isolated from" if len(smaller) == 1 else "are isolated from"
+    return f"{join_names(smaller)} {verb} {join_names(larger)}{on_port(fault.parameters)}"
 
 
 def fault_name(fault: InjectedFault) -> str:
@@ -69,7 +71,7 @@ def fault_noun(fault: InjectedFault) -> str:
 
 
 def summarize_fault(fault: InjectedFault) -> str:
-    """The name of the fault, or else `partition: n3 is cut off from n1 and n2`."""
+    """The name of the fault, or else `partition: n3 is isolated from n1 and n2`."""
     return (
         f"{fault_type_noun(fault.type)}: {describe_isolation(fault)}"
         if describe_isolation(fault)
@@ -78,7 +80,7 @@ def summarize_fault(fault: InjectedFault) -> str:
 
 
 def describe_fault(fault: InjectedFault) -> str:
-    """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is cut off from n1 and n2`."""
+    """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is isolated from n1 and n2`."""
     name, is_partition = fault_name(fault) + _choices(fault), style(fault) == "partition"
     is_partition = is_partition or any("drops" in effect for effect in fault.effects)
     verb = "receives nothing from" if is_partition else "has a degraded link from"
@@ -88,7 +90,7 @@ def describe_fault(fault: InjectedFault) -> str:
         return f"{name}: {describe_isolation(fault)}"
     if len(links) > LINKS_NAMED_MAX:
         link_count = plural(sum(map(len, fault.links.values())), "link")
-        return f"{name}: {link_count} {'cut' if is_partition else 'degraded'}{port}"
+        return f"{name}: {link_count} {'blocked' if is_partition else 'degraded'}{port}"
     details = "; ".join(links) or _changes(fault)
     return f"{name}: {details}" if details else name
 
@@ -126,7 +128,7 @@ def fault_row(fault: InjectedFault) -> dict[str, Any]:
         "stop_requested": fault.stop_requested,
         "stopped": fault.stopped,
         "outcome": "failed" if armed else fault.outcome,
-        "error": visible(fault.error or ("its event did not occur before the history ended" if armed else "")),
+        "error": visible(fault.error or ("the run ended before the fault's trigger fired" if armed else "")),
         "evidence": _evidence(fault.evidence),
         "stop_evidence": _evidence(fault.stop_evidence),
         "packets": fault.packets,

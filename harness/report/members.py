@@ -44,13 +44,16 @@ def member_table(timeline: Timeline) -> MemberTable | None:
     shown = most_important(changes, lambda change: change.voters is None, ROWS_MAX)
     first, last = (join_names(roster.voters_at(time)) for time in (changes[0].requested - 1, timeline.now))
     done = sum(change.voters is not None for change in changes)
-    lead = f"{done} of {plural(len(changes), 'change')} took effect. The voters were {first} at the start"
-    lead += ", and are undecided at the end." if roster.membership.has_undecided else f", and {last} at the end."
+    lead = f"{done} of {plural(len(changes), 'membership change')} took effect. At the start, the voters were {first}."
+    if roster.membership.has_undecided:
+        lead += " At the end, a change was still pending."
+    else:
+        lead += f" At the end, they were {last}."
     return MemberTable(visible(lead), [_row(change, roster) for change in shown])
 
 
 def _row(change: RecordedChange, roster: Roster) -> MemberRow:
-    answer = f' The answer was "{truncate(change.error, ERROR_MAX)}".' if change.error else ""
+    answer = f' The system responded "{truncate(change.error, ERROR_MAX)}".' if change.error else ""
     return MemberRow(
         change.requested,
         change.decided,
@@ -63,14 +66,13 @@ def _row(change: RecordedChange, roster: Roster) -> MemberRow:
 
 
 def describe_outcome(change: RecordedChange, roster: Roster) -> str:
-    """Such as "Decided after 210 ms", or "Undecided: n2 and n3 have not listed it"."""
+    """Such as "Confirmed after 210 ms", or "Pending: n2 and n3 did not report the new membership"."""
     if change.decided is None:
         awaited = roster.membership.not_listing(change.step)
-        verb = "has" if len(awaited) == 1 else "have"
-        return (
-            f"Undecided: {join_names(awaited)} {verb} not listed it" if awaited else "Undecided: it was never confirmed"
-        )
-    outcome = "Decided" if change.voters is not None else "Refused" if change.outcome == "fail" else "Superseded"
+        if awaited:
+            return f"Pending: {join_names(awaited)} did not report the new membership"
+        return "Pending: the change was never confirmed"
+    outcome = "Confirmed" if change.voters is not None else "Rejected" if change.outcome == "fail" else "Superseded"
     return f"{outcome} after {duration(change.decided - change.requested)}"
 
 

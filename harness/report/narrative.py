@@ -18,7 +18,7 @@ QUOTE_MAX = 90
 """Maximum length of a quoted value, error or note."""
 
 _REQUEST_OUTCOMES = {"invoke": "is sent", "fail": "fails", "info": "has an unknown outcome"}
-_STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "refused", "info": "in doubt"}
+_STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "rejected", "info": "unconfirmed"}
 
 
 def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
@@ -32,7 +32,7 @@ def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
 
 def describe_note(text: str) -> str:
     """A note of a test."""
-    return f'the test notes: "{truncate(text, QUOTE_MAX)}"'
+    return f'note from the test: "{truncate(text, QUOTE_MAX)}"'
 
 
 def _describe_request(op: Op) -> str:
@@ -57,12 +57,16 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         return f"{op.process} stops: {value['reason']}"
     predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}
     token = "" if value.get("token") is None else f" with token {value['token']}"
-    predicates |= {"act": f"acts{token}", "lead": f"begins a leadership{token}", "want": "begins to compete"}
-    predicates["repaired"] = f"gets back the good data that it had before {value.get('fault')}"
+    predicates |= {
+        "act": f"works as leader{token}",
+        "lead": f"announces that it is the leader{token}",
+        "want": "starts competing for the lease",
+    }
+    predicates["repaired"] = f"has its data restored to the state before fault {value.get('fault')}"
     predicates["snapshot"] = "installs a snapshot"
     predicates["address"] = f"now has the address {value.get('address')}"
-    predicates["child-exited"] = f"loses its child {value.get('program')}"
-    predicates["members"] = f"lists the voters {compact(value.get('voters'))}"
+    predicates["child-exited"] = f"reports that its child process {value.get('program')} exited"
+    predicates["members"] = f"reports the voters {compact(value.get('voters'))}"
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 
 
@@ -71,10 +75,10 @@ def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
         return f"{describe_change(str(value.get('action')), str(value.get('host')))} is {_STEP_OUTCOMES[op.type]}"
     if op.f == "phase":
         phase = str(value.get("phase"))
-        return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
+        return f"the next phase begins: {PHASE_NAMES.get(phase, phase)}"
     if op.f == "connected":
         return f"{value.get('host')} connects to the service on {value.get('to')}"
-    return f"the service {value.get('service')} {'exits' if op.f == 'service-exited' else 'starts again'}"
+    return f"the service {value.get('service')} {'exits' if op.f == 'service-exited' else 'restarts'}"
 
 
 def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:
@@ -99,7 +103,7 @@ def _describe_step(fault_type: str, value: Mapping[str, Any]) -> str:
     elif fault_type in FAULT_TYPES:
         text = FAULT_TYPES[fault_type].describe(starts, hosts, value)
     else:
-        text = f"{fault_type} of {join_names(hosts)} {'begins' if starts else 'is over'}"
+        text = f"{fault_type} of {join_names(hosts)} {'begins' if starts else 'ends'}"
     trigger = value.get("trigger")
     if starts and isinstance(trigger, dict):
         return f"{text} {describe_trigger(trigger, hosts, value.get('late_ms'))}"

@@ -37,7 +37,7 @@ from onethrone.harness.systems import findings, registry
 from onethrone.harness.systems.logs.log_formats import STORES
 from onethrone.nemesis import SEED_MAX
 
-TRY_FIX = "Try the release with the fix"
+TRY_FIX = "Try the release that has the fix"
 _STARVED = {"starved", "clock-error", "slow-boot"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
 
@@ -69,10 +69,10 @@ class KnownFinding(NamedTuple):
     @property
     def sentence(self) -> str:
         """The finding and its fix, for a reader."""
-        fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "We know of no fix."
-        subject = "This looks" if self.has_violation else "The errors that the servers reported look"
-        subject = f"The violation of {self.other_guarantee} looks" if self.other_guarantee else subject
-        caveat = f" It looks the same if {self.unless}." if self.unless else ""
+        fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "There is no known fix."
+        subject = "This looks" if self.has_violation else "The errors in the server logs look"
+        subject = f"The {self.other_guarantee} violation looks" if self.other_guarantee else subject
+        caveat = f" You would see the same symptom if {self.unless}." if self.unless else ""
         return f'{subject} like a known bug: "{self.title}". {fix}{caveat}'
 
 
@@ -94,14 +94,14 @@ def where_to_run(path: Path) -> str:
     """A sentence on the folder in which the commands about `path` work; empty if they work in any.
 
     >>> where_to_run(Path("results/etcd/1")), where_to_run(Path("/srv/results"))
-    ('Run commands in the folder that contains results/.', '')
+    ('Run these commands in the folder that contains results/.', '')
     """
     path = resolve(path)
     if path.is_absolute():
         return ""
     if len(path.parts) < 2:
-        return f"Run commands in the folder that contains {path if path.parts else 'this page'}."
-    return f"Run commands in the folder that contains {path.parts[0]}/."
+        return f"Run these commands in the folder that contains {path if path.parts else 'this page'}."
+    return f"Run these commands in the folder that contains {path.parts[0]}/."
 
 
 def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path | None = None) -> list[NextStep]:
@@ -117,14 +117,17 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     folder = path if path.is_dir() else path.parent
     simulated, again = (folder / "simulated.json").exists(), rerun_command(path, str(failure or ""))
     if not simulated and not (folder / "schedule.json").exists():
-        return [NextStep("Check it again", again)]
+        return [NextStep("Check the history again", again)]
     if verdict.violated and needs_its_test(path, verdict.worst_first[0]):
-        return [_step("Check it again (only your test can repeat it)", "check", str(folder)), *_to_send(folder)]
+        return [
+            _step("Check the history again (only your test can reproduce this run)", "check", str(folder)),
+            *_to_send(folder),
+        ]
     if verdict.valid is False:
-        return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again), failure or folder))
+        return list(_after_failure(folder, verdict, timeline, NextStep("Repeat the run", again), failure or folder))
     if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.inconclusive} & _STARVED:
-        return [NextStep("Run it again on a less busy machine", again)]
-    return [*([] if simulated else _variations(folder, verdict)), NextStep("Run it again", again)]
+        return [NextStep("Repeat the run on a less busy machine", again)]
+    return [*([] if simulated else _variations(folder, verdict)), NextStep("Repeat the run", again)]
 
 
 def steps_after_import(path: Path) -> list[NextStep]:
@@ -138,8 +141,8 @@ def steps_after_import(path: Path) -> list[NextStep]:
         return list(_to_send(path))
     again = ("run", "--schedule", str(path), *(("--store", store, "--candidate", "./YOUR-PROGRAM") if store else ()))
     return [
-        _step("Try the guessed faults on a lab", *again),
-        _step("See the guess", *again, "--dry-run"),
+        _step("Replay the inferred faults on local test hosts", *again),
+        _step("Show the inferred faults", *again, "--dry-run"),
         *_to_send(path),
     ]
 
@@ -147,7 +150,7 @@ def steps_after_import(path: Path) -> list[NextStep]:
 def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
     plan, seed = folder / "plan.toml", verdict.run.get("seed")
     if verdict.unconfirmed:
-        yield NextStep("Repeat it at your own settings", confirm_command(folder))
+        yield NextStep("Repeat the run with your normal timeouts", confirm_command(folder))
     if not _generates_faults(plan):
         return
     if verdict.valid is True:
@@ -155,7 +158,7 @@ def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
         yield _step("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed))
     elif {reason.code for reason in verdict.inconclusive} & _TOO_SHORT:
         limit_s = max(60, 2 * round(verdict.run.get("length_s", 0)))
-        yield _step("Run it for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s))
+        yield _step("Run for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s))
 
 
 def _generates_faults(plan: Path) -> bool:
@@ -181,7 +184,7 @@ def _after_failure(
         release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
         yield _step(TRY_FIX, "run", "--schedule", str(name), *release)
     if verdict.counts.get("faults_verified") and not is_shrunk(folder):
-        yield _step("Find the fewest faults that break it", "shrink", str(name), *worst)
+        yield _step("Find the fewest faults that reproduce the failure", "shrink", str(name), *worst)
     yield again
     if _has_releases(verdict, timeline):
         yield _step("Find the release that fixes it", "bisect", str(name), "--versions", f"{timeline.version}..")
@@ -207,7 +210,7 @@ def _is_library(timeline: Timeline) -> bool:
 
 def _to_send(folder: Path) -> Iterator[NextStep]:
     yield _step("Write a bug report", "report", str(folder), "--to", "md")
-    yield _step("Pack it for a colleague", "pack", str(folder))
+    yield _step("Pack the run to share it", "pack", str(folder))
 
 
 def refuse_if_it_needs_its_test(folder: Path, guarantee: str, command: str) -> None:
@@ -215,9 +218,13 @@ def refuse_if_it_needs_its_test(folder: Path, guarantee: str, command: str) -> N
     worst = next((violation for violation in recheck(folder).worst_first if violation.guarantee == guarantee), None)
     if worst and needs_its_test(folder, worst):
         raise UsageError(
-            f"{guarantee} broke in operations that your test made itself, and {command} cannot repeat those",
+            f"the {guarantee} violation involves operations that your test performed itself, "
+            f"which {command} cannot repeat",
             where=str(folder),
-            remedy=f"Make them in a custom workload (docs/custom-checks.md), and {command} a run of that.",
+            remedy=(
+                "Move those operations into a custom workload (docs/custom-checks.md), "
+                f"then {command} a run of that workload."
+            ),
         )
 
 

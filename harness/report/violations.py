@@ -104,9 +104,9 @@ def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabu
             stats.append((labels.get(name, in_own_words(label, words)), text))
     reasons = [visible(reason) for reason in result.reasons]
     if (explanation := explanations.get(result.name)) and result.checked:
-        stats.append(("the time bound is", explanation))
+        stats.append(("how the deadline is calculated", explanation))
     elif explanation:
-        reasons.insert(0, f"not judged: {explanation}")
+        reasons.insert(0, f"not checked: {explanation}")
     undecided = "inconclusive" if result.tested or result.must_be_tested else "not tested"
     return {
         "name": in_own_words(result.name, words),

@@ -147,17 +147,19 @@ def check_writable(results: Path) -> None:
     if not existing.is_dir():
         reason = "it is not a folder" if existing == results else f"{existing} is not a folder"
     elif not os.access(existing, os.W_OK | os.X_OK):
-        reason = f"{existing} cannot be written to"
+        reason = f"{existing} is not writable"
     else:
         return
-    raise UsageError(Message(f"{results}: no run can be saved there: {reason}; choose another ", Option("results")))
+    raise UsageError(
+        Message(f"{results}: cannot save runs there: {reason}; choose another folder with ", Option("results"))
+    )
 
 
 def check_name(name: str) -> None:
     """Refuse a name that a run's folder cannot have."""
     if not _NAME.fullmatch(name) or name in ("latest", "current"):
         raise UsageError(
-            f"name {name!r}: a run's name is letters, digits, '.', '_' and '-', and begins with a letter or digit"
+            f"invalid run name {name!r}: use only letters, digits, '.', '_' and '-', and start with a letter or digit"
         )
 
 
@@ -177,10 +179,11 @@ def create(results: Path, name: str) -> RunFolder:
     except OSError as error:
         raise UsageError(
             Message(
-                f"{results / name}: no run can be saved there: {error.strerror}; choose another ", Option("results")
+                f"{results / name}: cannot save runs there: {error.strerror}; choose another folder with ",
+                Option("results"),
             )
         ) from None
-    raise UsageError(f"{results / name}: {_MAX_RUNS_PER_SECOND} runs began in this very second")
+    raise UsageError(f"{results / name}: {_MAX_RUNS_PER_SECOND} runs have already started within this second")
 
 
 def is_campaign(path: Path) -> bool:
@@ -201,9 +204,9 @@ def refuse_campaign(path: Path) -> None:
     """Raise UsageError if this is the folder of a campaign, where that of a run is needed."""
     if is_campaign(path):
         raise UsageError(
-            "this is the folder of a campaign; give one of its runs",
+            "this is a campaign folder; specify one of its runs instead",
             where=str(path),
-            remedy=f"Its report, {path / 'report.html'}, has the commands for each failure.",
+            remedy=f"The campaign report, {path / 'report.html'}, lists the commands for each failure.",
         )
 
 
@@ -231,7 +234,7 @@ def _is_replaceable(link: Path) -> bool:
 
 def _link(link: Path, target: Path) -> None:
     if not _is_replaceable(link):
-        notify(f"{link} is not a link to a run, so it stays as it is")
+        notify(f"{link} was not updated, because it is not a link to a run")
         return
     temporary = files.temporary_path(link)
     temporary.symlink_to(os.path.relpath(target, link.parent))

@@ -344,7 +344,7 @@ class ClusterMonitor:
             return absent
 
     def describe(self, servers: Iterable[str]) -> str:
-        """The last state of each server: "n1 follows server 3, n2 does not run (exit 254)"."""
+        """The last state of each server: "n1 follows server 3, n2 is not running (exit 254)"."""
         with self.lock:
             return ", ".join(f"{server} {self._describe_server(server)}" for server in servers)
 
@@ -357,9 +357,9 @@ class ClusterMonitor:
     def _describe_server(self, server: str) -> str:
         if self.processes.has_exited(server):
             end = self.processes.last_stop(server)
-            return f"does not run ({end.get('how')} {end.get('code')})"
+            return f"is not running ({end.get('how')} {end.get('code')})"
         if server not in self.processes.running:
             return "was never started"
         if server in self.candidates:
-            return "acts" if server in self.working() else "runs, and does not act"
+            return "is working as leader" if server in self.working() else "is running but not working as leader"
         return describe_reports(self._leaders, server)

@@ -70,7 +70,7 @@ def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = 
             archive.writestr(_info(SUMS), sums)
         return partial_path.replace(out or _claim(path, partial_path, sums))
     except OSError as error:
-        raise UsageError(f"it cannot be packed: {error.strerror}", where=str(error.filename or path)) from None
+        raise UsageError(f"cannot pack the run: {error.strerror}", where=str(error.filename or path)) from None
     finally:
         partial_path.unlink(missing_ok=True)
 
@@ -101,7 +101,9 @@ def _claim(wanted: Path, archive: Path, sums: str) -> Path:
             if not (path.is_file() and filecmp.cmp(path, archive, shallow=False)):
                 continue
         return path
-    raise UsageError("there are too many packs of this name", where=str(wanted), remedy="Choose one with --out.")
+    raise UsageError(
+        "too many packs with this name already exist", where=str(wanted), remedy="Choose a name with --out."
+    )
 
 
 def folder_of(path: Path) -> Path:
@@ -138,22 +140,22 @@ def unpack(path: Path) -> Path:
                 _extract(archive, archive.getinfo(SUMS), partial_path / SUMS, work)
                 sums = {name: _extract(archive, info, partial_path / name, work) for name, info in members.items()}
             if _sums(archive) != sums:
-                raise _InvalidArchive(f"its files are not those of its {SUMS}")
+                raise _InvalidArchive(f"the archive's files do not match its {SUMS}")
             locate(partial_path)
         partial_path.rename(folder)
     except _InvalidArchive as error:
         reason = str(error)
     except HistoryError:
-        reason = "it holds no run"
+        reason = "the archive does not contain a run"
     except OSError as error:
-        raise UsageError(f"it cannot be unpacked: {error.strerror}", where=str(error.filename or path)) from None
+        raise UsageError(f"cannot unpack the archive: {error.strerror}", where=str(error.filename or path)) from None
     except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, OverflowError, RuntimeError):
-        reason = "it is not a zip archive, or it is damaged"
+        reason = "the file is corrupted, or is not a zip archive"
     else:
         return folder
     finally:
         shutil.rmtree(partial_path, ignore_errors=True)
-    raise UsageError(f"{reason}; `onethrone pack RUN` makes such archives", where=str(path))
+    raise UsageError(f"{reason}; expected an archive created by `onethrone pack RUN`", where=str(path))
 
 
 class _InvalidArchive(Exception):
@@ -170,7 +172,7 @@ def run_folder(run: Path) -> Path:
     except HistoryError as error:
         raise UsageError(str(error)) from None
     if not run.is_dir():
-        raise UsageError("this is a file; give the folder of a run", where=str(run))
+        raise UsageError("expected a run's folder, but this is a file", where=str(run))
     return run.resolve()
 
 
@@ -187,7 +189,9 @@ def _names(folder: Path) -> Iterator[str]:
     paths = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
     for name in sorted(path.relative_to(folder).as_posix() for path in paths):
         if not _is_safe_name(name):
-            raise UsageError(f"{name!r} is not a name that other machines take; rename the file", where=str(folder))
+            raise UsageError(
+                f"the file name {name!r} is not portable to other machines; rename the file", where=str(folder)
+            )
         if name != SUMS:
             yield name
 
@@ -224,25 +228,25 @@ def _members(archive: zipfile.ZipFile, packed_bytes: int) -> dict[str, zipfile.Z
     """The files of an archive but for the checksums, by name.  Raises _Refused for what we would not pack."""
     infos = archive.infolist()
     if len(infos) > FILES_MAX:
-        raise _InvalidArchive(f"it holds more than {FILES_MAX} files")
+        raise _InvalidArchive(f"the archive contains more than {FILES_MAX} files")
     members = {info.filename: info for info in infos}
     if len(members) < len(infos):
-        raise _InvalidArchive("it holds two files of one name")
+        raise _InvalidArchive("the archive contains two files with the same name")
     for name, info in members.items():
         if not _is_safe_name(name):
-            raise _InvalidArchive(f"{name!r} is not the name of a file in a run")
+            raise _InvalidArchive(f"{name!r} is not a valid file name for a run")
         if stat.S_IFMT(info.external_attr >> 16) not in (0, stat.S_IFREG):
-            raise _InvalidArchive(f"{name!r} is a link, or another special file")
+            raise _InvalidArchive(f"{name!r} is a link or another special file")
         if info.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            raise _InvalidArchive(f"{name!r} is compressed by another method")  # some take gigabytes of memory
+            raise _InvalidArchive(f"{name!r} uses an unsupported compression method")  # some take gigabytes of memory
     folders = {name[:at] for name in members for at, character in enumerate(name) if character == "/"}
     if len(folders) > FOLDERS_MAX:
-        raise _InvalidArchive(f"it holds more than {FOLDERS_MAX} folders")
+        raise _InvalidArchive(f"the archive contains more than {FOLDERS_MAX} folders")
     on_disk = sum(max(info.file_size, BLOCK_BYTES) for info in infos) + len(folders) * BLOCK_BYTES
     if on_disk > min(BYTES_MAX, max(SMALL_BYTES, RATIO_MAX * packed_bytes)):
-        raise _InvalidArchive("it would unpack to far more than a run has")
+        raise _InvalidArchive("the archive would unpack to far more data than a run contains")
     if members.pop(SUMS, None) is None:
-        raise _InvalidArchive(f"it has no {SUMS}")
+        raise _InvalidArchive(f"the archive has no {SUMS}")
     return members
 
 
@@ -268,7 +272,7 @@ def _existing_copy(folder: Path, archive: zipfile.ZipFile) -> Path:
     """The folder, if this very archive was unpacked there."""
     if _has_sums(folder, archive.read(SUMS)):
         return folder
-    raise UsageError(f"{folder} is there already, and is something else; move it, or rename the packed file")
+    raise UsageError(f"{folder} already exists and has different contents; move it, or rename the archive")
 
 
 def _has_sums(folder: Path, sums: bytes) -> bool:

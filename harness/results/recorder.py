@@ -68,7 +68,7 @@ class Recorder(Writer):
         super().__init__(path)
         self.origin_ns = time.monotonic_ns()
         self._suspended_before_s = max(standstill.suspended_s(), standstill.suspended_s())
-        self._remedy: Message | str = "Run it again, on a machine that stays awake."
+        self._remedy: Message | str = "Try again on a machine that does not go to sleep."
         self.failure = ""
         self.failed = threading.Event()
         self.listener: Callable[[Op], None] | None = None
@@ -97,8 +97,8 @@ class Recorder(Writer):
                         self.listener(op)
                     return op
         except OSError as error:
-            self.failure = f"{self.path}: the history cannot be written: {error.strerror}"
-            self._remedy = Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
+            self.failure = f"{self.path}: cannot write the history: {error.strerror}"
+            self._remedy = Message("Free up disk space, or save results elsewhere with ", Option("results"), ".")
         self.failed.set()
         raise HarnessError(self.failure, remedy=self._remedy)
 

@@ -56,7 +56,7 @@ def run_value(
     }
     if (clients := profile.clients) is None:
         for guarantee in client_guarantees():
-            reported.setdefault(guarantee, f"{profile.name} has no client that could write and read")
+            reported.setdefault(guarantee, f"Onethrone has no read/write client for {profile.name}")
     reported |= {
         name: reported[whole] for name in catalog.guarantees() if (whole := catalog.declared_as(name)) in reported
     }
@@ -111,8 +111,10 @@ def _specs_by_deadline(profile: Profile) -> dict[str, GuaranteeSpec]:
     for guarantee, deadline in keys.items():
         if deadline not in timed_specs:
             raise UsageError(
-                f"{profile.name} states no bound for {guarantee}",
-                remedy="A plug-in states one with a GuaranteeSpec, even if the promise is only reported.",
+                f"{profile.name} declares no deadline for {guarantee}",
+                remedy=(
+                    "A plug-in must declare this deadline in a GuaranteeSpec, even if the guarantee is not enforced."
+                ),
             )
     return timed_specs
 
@@ -144,8 +146,8 @@ def _vocabulary(profile: Profile) -> dict[str, str]:
         msgspec.convert(words, Vocabulary)
     except msgspec.ValidationError:
         raise UsageError(
-            f"{profile.name} has words that a report cannot use: {', '.join(map(repr, words.values()))}",
-            remedy="Give each of the `words` in its Profile as a few plain words, without punctuation.",
+            f"{profile.name} defines terms that cannot be used in a report: {', '.join(map(repr, words.values()))}",
+            remedy="Each entry of `words` in its Profile must be a few plain words, without punctuation.",
         ) from None
     return words
 
@@ -187,9 +189,9 @@ def refuse_imported(folder: Path) -> None:
             "this folder was imported from logs, so its faults are only a guess",
             where=str(folder),
             remedy=Message(
-                "Try the guess with `onethrone run ",
+                "Run the guessed schedule with `onethrone run ",
                 Option("schedule"),
-                f" {folder}`, and give the folder of that run.",
+                f" {folder}`, then use the folder of that run.",
             ),
         )
 

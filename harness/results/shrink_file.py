@@ -94,7 +94,7 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
         if not self.failing or (self.faults == self.faults_before and self.reruns >= self.case_runs):
             return again
         runs = plural(self.case_runs, "run")
-        of_case = f"The smallest case broke the same promise in {self.case_failures} of {runs}."
+        of_case = f"The smallest case violated the same guarantee in {self.case_failures} of {runs}."
         return f"{again} {of_case}" if self.reruns else of_case
 
 

@@ -9,19 +9,19 @@ from onethrone.harness.common.transitions import Transition
 
 def describe_start(leadership: Leadership, epoch_word: str, stores: int | None) -> str:
     """The start of a leadership.  `stores` is the number of a store's servers, or None without a lease."""
-    epoch = "" if leadership.epoch is None else f" {epoch_word} {leadership.epoch}"
+    epoch = "" if leadership.epoch is None else f" in {epoch_word} {leadership.epoch}"
     if stores is None:
-        return f"leads{epoch}"
-    return "serves as the store" if stores == 1 else f"leads the store{epoch and ' in' + epoch}"
+        return f"became leader{epoch}"
+    return "is serving as the lock service" if stores == 1 else f"became leader of the lock service{epoch}"
 
 
 def describe_end(state: Transition, stores: int | None) -> str:
     """What the first state after a leadership says about its end."""
     if state.role == "LEADING":
-        return "no longer shows whether it leads"
+        return "no longer reports whether it is the leader"
     what = "leading"
     if stores is not None:
-        what = "serving as the store" if stores == 1 else "leading the store"
+        what = "serving as the lock service" if stores == 1 else "leading the lock service"
     return f"stopped {what}: {state.reason}" if state.reason else f"stopped {what}"
 
 
@@ -30,7 +30,7 @@ def describe_reports(leaders: Leaders, server: str) -> str:
     states = leaders.reports(server)
     unreported = [group for group, members in leaders.members.items() if server in members and group not in states]
     if states and unreported:
-        return f"has reported nothing on {plural(len(unreported), 'group')} (the first is {unreported[0]})"
+        return f"has reported no state for {plural(len(unreported), 'group')} (the first is {unreported[0]})"
     if len(states) > 1:
         looking = sum(state.role == "LOOKING" for state in states.values())
         return f"has no leader in {looking} of {plural(len(states), 'group')}"
@@ -39,11 +39,11 @@ def describe_reports(leaders: Leaders, server: str) -> str:
 
 def _describe_state(state: Transition | None) -> str:
     if state is None or state.implied:
-        return "has reported nothing"
+        return "has reported no state"
     if not state.may_serve:
-        return "is LOOKING" if state.role == "LOOKING" else f"is in {state.phase}"
+        return "is LOOKING" if state.role == "LOOKING" else f"is in phase {state.phase}"
     if state.role == "LEADING":
-        return "leads"
+        return "is the leader"
     if state.unknown_leader is not None:
-        return f"follows {state.unknown_leader!r}, which is none of the servers"
-    return "follows a leader that it does not name" if state.leader is None else f"follows server {state.leader}"
+        return f"follows {state.unknown_leader!r}, which is not one of the servers"
+    return "follows an unnamed leader" if state.leader is None else f"follows server {state.leader}"

@@ -70,7 +70,7 @@ class WorkingCandidates:
         since_ns = self.worked[host] = before.since_ns if before is not None and resumes else now_ns
         self._leaderships[host] = OngoingLeadership(host, since_ns, now_ns, self._pace_ns(host))
         self.last_work_ns = self._waiting_since_ns[host] = now_ns
-        return ([] if resumes else [f"{host} acts"]) + self._news_of_overlap(now_ns)
+        return ([] if resumes else [f"{host} is working as leader"]) + self._news_of_overlap(now_ns)
 
     def saw_wait(self, host: str, now_ns: int) -> None:
         """Ends the leadership of a candidate that has started, stopped, or begun to compete or to lead again."""
@@ -107,8 +107,11 @@ class WorkingCandidates:
         together = {newest[:2], *(one[:2] for one in older if one.last_ns > newest.since_ns + LAG_NS)}
         if len(together) > 1 and not together <= self._together:
             self._together = together
-            return [f"{join_names(sorted(host for host, _ in together))} {'both' if len(together) == 2 else 'all'} act"]
+            return [
+                f"{join_names(sorted(host for host, _ in together))} are {'both' if len(together) == 2 else 'all'} "
+                "working as leader"
+            ]
         if self._together and not older:
             self._together = set()
-            return [f"only {newest.host} acts"]
+            return [f"only {newest.host} is working as leader now"]
         return []

@@ -88,9 +88,9 @@ def _address(host: str, configured: str, cluster: Cluster) -> str:
         return own[0]
     if not {*resolved} & {*own}:
         raise UsageError(
-            f"{host}: its server is configured at {configured}, and the host has {join_names(list(own))}",
+            f"{host}: the server is configured with the address {configured}, but the host has {join_names(list(own))}",
             where=WHERE,
-            remedy="See that the OpenSSH config leads to the right host.",
+            remedy="Check that the OpenSSH config points to the right host.",
         )
     return next(address for address in resolved if address in own)
 
@@ -116,7 +116,7 @@ class AttachedDeployment(Deployment):
         self.intake.skewed = set(cluster.remotes)  # nobody knows the time zone of their logs
         for group in system.leader_groups:  # before the time of the first states
             if reason := self.intake.record_group(group):
-                raise UsageError(f"{group.label or group.group} cannot be judged: {reason}", where=WHERE)
+                raise UsageError(f"{group.label or group.group} cannot be checked: {reason}", where=WHERE)
         self._discovered_ns = time.monotonic_ns()
         """Before any injector starts, and so before every time that a line of a log can get."""
 
@@ -168,7 +168,7 @@ class AttachedDeployment(Deployment):
         self._status_poller.stop()
         for host, answer in self._injectors.request_all("stop", deadline_s).items():
             if not answer.ok:
-                self.intake.fail(host, f"its server is not as it was: {answer.error}")
+                self.intake.fail(host, f"the server could not be restored to its original state: {answer.error}")
         for program in (LOG_STREAMER, POLLER):
             self._injectors.request_all("stop", deadline_s, name=program)
 
@@ -177,7 +177,9 @@ class AttachedDeployment(Deployment):
         if event["event"] != "stopped" or program not in (LOG_STREAMER, POLLER):
             super()._on_event(host, event)
         elif not event["asked"]:
-            self.intake.fail(host, f"the program that follows its server ended ({event['how']} {event['code']})")
+            self.intake.fail(
+                host, f"the helper process that monitors the server exited ({event['how']} {event['code']})"
+            )
 
 
 def _helper_definition(name: str, helper: ServerSpec, environment: dict[str, str]) -> dict[str, Any]:
@@ -233,7 +235,7 @@ def run_script(cluster: Cluster, host: str, directory: str, env: Mapping[str, st
         result = remote.run(privilege + command, input=stdin, deadline_s=DEADLINE_S + 3, check=False, idempotent=True)
     if result.status:
         lines = masking.masked(result.stderr.decode(errors="replace")).strip().splitlines()
-        raise HostError(host, lines[-1][:200] if lines else "the command failed, and printed no reason")
+        raise HostError(host, lines[-1][:200] if lines else "the command failed without an error message")
     return masking.masked(result.text)
 
 
@@ -247,7 +249,7 @@ def find_servers(
 
     servers = dict(zip(remotes, signals.thread_map(find_one, remotes), strict=True))
     if problems := [f"{host}: {reason}" for host, reason in servers.items() if isinstance(reason, str)]:
-        raise UnusableHosts(problems, remedy="See [attach] in the plan.")
+        raise UnusableHosts(problems, remedy="Check the [attach] section of the plan.")
     return {host: server for host, server in servers.items() if isinstance(server, RunningServer)}
 
 
@@ -261,7 +263,7 @@ def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningSe
         facts: dict[str, Any] = json.loads(result.stdout)
     except ValueError:
         raise HostError(
-            remote.name, "its description of its server cannot be parsed", output=result.text[:500]
+            remote.name, "cannot parse the host's description of its server", output=result.text[:500]
         ) from None
     if "error" in facts:
         return str(facts["error"])
@@ -278,7 +280,7 @@ def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningSe
             privilege + remote.limited(10, "head", "-c", str(FILE_MAX), proc_path), check=False, idempotent=True
         )
         if result.status:
-            raise HostError(remote.name, f"{path}, which {facts['what']} uses, cannot be read")
+            raise HostError(remote.name, f"cannot read {path}, which {facts['what']} uses")
         return result.stdout
 
     def getenv(name: str) -> str:

@@ -30,11 +30,11 @@ def write_verdict(
     with progress.working("checking the history") as work:
         verdict = check(folder.history, work.advance, guarantees=load_guarantees(guarantees))
     if failure and verdict.valid is True:
-        why = f"the history broke no promise, but the run did not finish: {failure.splitlines()[0].rstrip('.')}"
+        why = f"no guarantee was violated, but the run did not finish: {failure.splitlines()[0].rstrip('.')}"
         verdict = msgspec.structs.replace(
             verdict,
             valid="unknown",
-            summary=f"Unknown: {why}.",
+            summary=f"INCONCLUSIVE: {why}.",
             inconclusive=[Reason("harness-failed", why)],
             headline="",
             details="",
@@ -43,8 +43,8 @@ def write_verdict(
         verdict_file.write(verdict, folder.verdict)
     except OSError as error:
         raise HarnessError(
-            f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
-            remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
+            f"{folder.path}: cannot save the verdict: {error.strerror}. The verdict was: {verdict.summary}",
+            remedy=f"Free up disk space, then run `onethrone report {folder.path}` to write the report.",
         ) from None
     if report or failure:
         report_run(folder.path, verdict)

@@ -108,7 +108,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         if spec.provisioned:
             more = f", and {plural(len(services), 'more host')} for services" if services else ""
             spares = f", and {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
-            progress.log(f"making {own.text}{spares}{more}")
+            progress.log(f"creating {own.text}{spares}{more}")
         hosts = stack.enter_context(registry.hosts_for(spec, progress.announce, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
@@ -164,7 +164,7 @@ def spec_with_services(plan: Plan) -> HostSpec:
     needs += [f"the address {one}" for own in containers_by_host(system, spec.names).values() for one in own.addresses]
     if needs:
         raise UsageError(
-            f"only a lab that is made for the run has {join_names(list(dict.fromkeys(needs)))}",
+            f"only a lab created for this run can provide {join_names(list(dict.fromkeys(needs)))}",
             where=spec.text,
             remedy=Message("Use ", Option("hosts", f"lab:{len(spec.names)}"), "."),
         )
@@ -221,5 +221,5 @@ def _refuse_unusable(reports: Sequence[HostReport]) -> None:
         remedies = dict.fromkeys(finding.remedy for _, finding in unusable if finding.remedy)
         raise UnusableHosts(
             [f"{host}: {finding.what}" for host, finding in unusable],
-            remedy=joined("\n  ", [*remedies, "`onethrone hosts check` shows everything."]),
+            remedy=joined("\n  ", [*remedies, "Run `onethrone hosts check` for the full results."]),
         )

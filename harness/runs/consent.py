@@ -45,9 +45,11 @@ def check_all(ensembles: Iterable[HostsPlan]) -> None:
     if forbidden:
         names = ", ".join(f'"{name}"' for name in forbidden)
         raise UsageError(
-            f"hosts: faults would hit {join_names(forbidden)}, which Onethrone did not make",
+            f"hosts: refusing to inject faults on {join_names(forbidden)}, which Onethrone did not create",
             remedy=Message(
-                "If you may break them, add ", OPTION, f", or write allowed = [{names}] under [hosts] in the plan."
+                "If you are allowed to break these hosts, add ",
+                OPTION,
+                f", or set allowed = [{names}] under [hosts] in the plan.",
             ),
         )
 

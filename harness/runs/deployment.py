@@ -156,7 +156,7 @@ class Deployment:
         )
         for host, problem in failed.items():
             self._monitor.announce(
-                f"{host}: {self.installation.directory} is left behind ({problem}); `onethrone heal` removes it"
+                f"{host}: could not remove {self.installation.directory} ({problem}); run `onethrone heal` to remove it"
             )
 
     def _heal(self, host: str) -> bool:
@@ -169,15 +169,16 @@ class Deployment:
         try:
             outcome = json.loads(folder.run(_HEAL)) or {}
         except (*UNREACHABLE, ValueError) as error:
-            LOG.warning("%s: healing it failed: %s", host, error)
+            LOG.warning("%s: could not undo the faults: %s", host, error)
             self._monitor.announce(
-                f"{host}: its injector is lost, and it cannot be healed now. Its server runs on until the host heals "
-                f"itself, or, if injector and watchdog were both killed, until `onethrone heal` ends it"
+                f"{host}: lost contact with the fault injector, and cannot clean up the host now. The server keeps "
+                "running until the host cleans up by itself. If the injector and its watchdog were both killed, run "
+                "`onethrone heal` to stop the server"
             )
             self.unhealed.add(host)
             return not isinstance(error, ConnectionLost | DeadlinePassed)  # else `heal` may get further later
         if pids := ", ".join(map(str, outcome.get("ended", ()))):
-            self._monitor.announce(f"{host}: ended the server that its injector left (process {pids})")
+            self._monitor.announce(f"{host}: stopped the server that the fault injector left running (process {pids})")
         self.still_broken += [f"{host}: {problem}" for problem in outcome.get("stuck", ())]
         return not outcome.get("stuck")
 
@@ -240,7 +241,7 @@ class Deployment:
         answer = self._injectors.send_all({host: Request(do="start")}, deadline_s)[host]
         answer.expect()
         if faults := answer.verified.get("held_down_by"):
-            self._monitor.log(f"the new server on {host} starts at the end of {', '.join(faults)}")
+            self._monitor.log(f"the new server on {host} will start after the end of {', '.join(faults)}")
 
     def leave(self, host: str, deadline_s: float) -> None:
         """Stop a host's server, if it runs.  Only `join` starts one there again.  Raises HostError."""
@@ -263,7 +264,7 @@ class Deployment:
             try:
                 result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
             except DeadlinePassed:  # its message quotes all our wrappers
-                raise OutcomeUnknown(f"the command did not end within {deadline_s:g} s") from None
+                raise OutcomeUnknown(f"the command timed out after {deadline_s:g} s") from None
             if result.status != 0:
                 why = " ".join(masking.masked(result.stderr[-QUOTED_BYTES:].decode(errors="replace")).split())
                 error = OperationFailed if result.status == REFUSED else OutcomeUnknown
@@ -310,7 +311,7 @@ class Deployment:
             advice = "" if self.order.is_gone(host) else Message(" ", boot_timeout.more_time(within_s))
             raise HarnessError(
                 "\n  ".join([f"{host}: {why}", *self.order.quote_errors(self.installation.servers)]),
-                remedy=Message("No fault was injected. Look at the command and at the servers' logs.", advice),
+                remedy=Message("No fault was injected. Check the command and the servers' logs.", advice),
             )
         return result.stdout
 

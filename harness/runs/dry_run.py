@@ -40,7 +40,10 @@ from onethrone.nemesis.schedule import Schedule
 
 RUN = "RUN"
 """Stands for the name of the run's folder."""
-UNTRUSTED_NOTICE = f"You did not make this run here. Nothing of this was run, and a real run needs {trust.OPTION}."
+UNTRUSTED_NOTICE = (
+    "This run is untrusted, because you did not create it on this machine. Nothing listed above was executed, and a "
+    f"real run requires {trust.OPTION}."
+)
 
 
 class DryRun(NamedTuple):
@@ -80,7 +83,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
     lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
     if left_out or over_limits:
-        lines.append(f"Left out: {left_out or over_limits}.")
+        lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
     if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
     lines += [f"Note: {line}." for line in system.profile().assumptions]
@@ -88,11 +91,14 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     lines += [f"The run cannot test {line}." for line in run_schedule.untestable(plan, system, ensemble).reasons]
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")
-        lines.append(f"At most {limit} may be down at a time (--max-down): faults wait until servers have rejoined.")
+        lines.append(f"At most {limit} may be down at a time (--max-down), so each fault waits for servers to rejoin.")
     if fixed_schedule is None and is_whole:
-        lines += ["", "Hosts that cannot do one of these faults get another schedule. To run exactly this one, save it"]
-        lines.append("with --dry-run --json, and give the file to --schedule.")
-    lines += [] if is_whole else ["Nothing was done. Add -v for all details."]
+        lines += [
+            "",
+            "If the hosts do not support one of these faults, the run generates a different schedule. To run exactly",
+        ]
+        lines.append("this schedule, save it with --dry-run --json, and pass the file to --schedule.")
+    lines += [] if is_whole else ["This was a dry run, so nothing was changed. Add -v for details."]
     return DryRun(schedule, "\n".join(lines))
 
 
@@ -102,7 +108,7 @@ def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | N
     hosts = msgspec.structs.replace(plan.hosts, systems={})  # these may be plug-ins, too
     schedule, _ = run_schedule.load_schedule(Plan(seed=plan.seed, hosts=hosts, nemesis=nemesis))
     lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, is_untrusted=True)
-    lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
+    lines.append("The system was not loaded. It could run any code, as you on this machine and as root on each host.")
     return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])
 
 
@@ -110,7 +116,7 @@ def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, is_untrusted
     if not unsafe:
         return []
     return [
-        "The plan contains more than data:",
+        "This plan executes commands or has other side effects:",
         *trust.listing(unsafe, folder),
         *([UNTRUSTED_NOTICE] if is_untrusted else []),
         "",
@@ -137,32 +143,34 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
-        yield f"{spec.text} is made on this machine{spares}, and removed at the end."
+        yield f"Creates {spec.text} on this machine{spares}, and removes the hosts at the end."
     for service in () if plan.attach.enabled else system.profile().services:
         command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
         command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
         what = f": the image {service.container.image}" if service.container else command
-        yield f"One more host runs the service {service.startup.name}{what}"
+        yield f"An extra host runs the service {service.startup.name}{what}"
 
 
 def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
     for name in ensemble.nodes:
         yield f"{name}:"
-        yield f"  makes the folder {directory}, and removes it at the end"
+        yield f"  creates the folder {directory}, and removes it at the end"
         silence_s = plan.nemesis.heal_after_s
-        yield f"  runs an injector as root, which undoes all faults after {silence_s:g} s without contact"
+        yield f"  runs a fault injector as root, which undoes all faults if it loses contact for {silence_s:g} s"
         if isinstance(system, AttachedSystem) or not plan.attach.enabled:
             yield from (f"  {programs.describe(program)}" for program in system.server(name).needed_programs)
         if isinstance(system, AttachedSystem):
             yield from _describe_attached(system, name)
         elif plan.attach.enabled:
-            yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
+            yield "  finds the server described under [attach], follows its log, and restarts it after each fault"
         else:
             if name in ensemble.spares:
-                yield "  is a spare: does the following only when its server joins, with the members of that time"
+                yield (
+                    "  is a spare: the steps below happen only when its server joins, using the membership at that time"
+                )
             yield from _describe_server(system, name, first=name == next(iter(ensemble.nodes)))
         if name in plan.nemesis.never:
-            yield "  no fault does anything here (--never)"
+            yield "  is excluded from all faults (--never)"
 
 
 def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]:
@@ -171,15 +179,15 @@ def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]
     if commands := server.shell_commands:
         what = f"a server as {server.user}{listens}"
         if name in system.profile().candidates:
-            what = f"a candidate as {server.user}, and again whenever it exits"
-        yield f"  starts {what}, with these commands of its file:"
+            what = f"a candidate as {server.user}, and restarts it whenever it exits"
+        yield f"  starts {what}, using these commands from the system file:"
         yield from (f"    {key}: " + command.replace("\n", "\n        ") for key, command in commands.items())
         return
     yield f"  starts a server as root{listens}: {_one_line(server.argv)}"
     if first and server.prepare:
         yield f"  prepares the servers with: {_one_line(server.prepare)}"
     if server.step_down:
-        yield f"  for the fault step-down, runs: {_one_line(server.step_down)}"
+        yield f"  runs this command for the step-down fault: {_one_line(server.step_down)}"
 
 
 def _one_line(argv: Sequence[str]) -> str:
@@ -191,11 +199,11 @@ def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
     known_as = f", which its peers know as {spec.hostname}" if spec.hostname else ""
     yield f"  follows the log of {server['what']}{known_as}: {' '.join(spec.command.argv)}"
     if server["hold"]:
-        yield f"  when a fault ends the server: SIGKILL to its processes, and {_as_typed(server['hold'])}"
+        yield f"  when a fault stops the server: sends SIGKILL to its processes, and runs {_as_typed(server['hold'])}"
     if server["start"]:
-        yield f"  when the fault is over: {_as_typed(server['start'])}"
+        yield f"  when the fault ends: runs {_as_typed(server['start'])}"
     for fault_types, why in _unsupported_faults(system, name):
-        yield f"  never does {join_names(fault_types)}: {why}"
+        yield f"  does not support {join_names(fault_types)}: {why}"
 
 
 def _as_typed(command: Sequence[str]) -> str:
@@ -221,7 +229,7 @@ def _sum_up(schedule: Schedule) -> str:
 
 
 def _describe_schedule(schedule: Schedule) -> Iterator[str]:
-    yield f"{_extent(schedule)}, counted from the first leader on:"
+    yield f"{_extent(schedule)}, timed from the election of the first leader:"
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {describe_fault(schedule, fault)}"
     yield ""
@@ -235,12 +243,12 @@ def _describe_schedule(schedule: Schedule) -> Iterator[str]:
 def _describe_conditions(schedule: Schedule) -> Iterator[str]:
     if not schedule.conditional:
         return
-    yield "These are the earliest times. A fault that is held lasts until the cluster has converged and stayed so,"
-    yield "or until the bound has passed. Each such wait delays everything after it."
+    yield "These are the earliest start times. Some faults stay active until the cluster converges and stays stable,"
+    yield "or until the deadline passes. Each such wait delays all later faults."
     if schedule.until:
         yield "The two recovery phases at the end wait in the same way."
     if schedule.limit_s:
-        yield "The last faults before the recovery phases are left out when the time limit has no room for them."
+        yield "If the run reaches its time limit, the last faults before the recovery phases are skipped."
     yield ""
 
 
@@ -248,13 +256,15 @@ def describe_fault(schedule: Schedule, fault: Fault) -> str:
     """What a fault does and for how long, in a few words."""
     targets = f" ({fault.targets})" if fault.targets else ""
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
-    waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
-    waits += ", which the rest waits for" if fault.when and fault.when.blocks else ""
+    waits = "" if fault.when is None else f', when the server reports "{fault.when.event}"'
+    waits += " (later faults wait for this)" if fault.when and fault.when.blocks else ""
     waits += ", once the cluster has converged" if fault.after and not fault.until else ""
     if fault.for_s is None and FAULT_TYPES[fault.type].changes_members:
-        lasts = "once and for all"
+        lasts = "permanently"
     elif fault.for_s is None:
         lasts = "until full recovery" if schedule.conditional else f"until {schedule.full_recovery_at_s:g} s"
+    elif fault.until:
+        lasts = f"until the cluster converges (at least {fault.for_s:.1f} s)"
     else:
-        lasts = f"{'held for at least' if fault.until else 'for'} {fault.for_s:.1f} s"
+        lasts = f"for {fault.for_s:.1f} s"
     return f"{fault.type}{' ' if fault.shape else ''}{fault.shape}{targets} {lasts}{params}{waits}"

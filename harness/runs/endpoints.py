@@ -42,10 +42,11 @@ class Endpoints:
     def _default_port(self, host: str) -> int:
         if host in self._profile.candidates:
             raise UsageError(
-                f"{host} runs a candidate, not the store", remedy="Name a host of the store, or give port=."
+                f"{host} runs a candidate, not the lock service",
+                remedy="Choose a host of the lock service, or pass port=.",
             )
         if not (port := self._system.server(host).client_port or self._profile.default_port):
-            raise UsageError(f"{self._profile.name} does not say which port its clients use", remedy="Give port=.")
+            raise UsageError(f"{self._profile.name} does not declare a client port", remedy="Pass port=.")
         return port
 
     def _connect(self, host: str, port: int) -> SocketLike:

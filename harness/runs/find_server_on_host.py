@@ -67,19 +67,19 @@ def unit(name: str) -> dict[str, Any]:
     )
     output = run("systemctl", "show", name, "--property=" + properties)
     if output is None:
-        raise NotFound(f"systemd does not answer, so {name} cannot be found")
+        raise NotFound(f"cannot find {name}, because systemd does not respond")
     facts = dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
     if facts["LoadState"] != "loaded":
         raise NotFound("systemd has no unit {} ({})".format(name, facts["LoadState"]))
     if facts["ActiveState"] != "active" or facts["MainPID"] == "0":
         times = int(facts.get("NRestarts") or 0)
         again = f", and was restarted {times} {'time' if times == 1 else 'times'}" if times else ""
-        raise NotFound(f"{name} does not run: it is {facts['ActiveState']} ({facts['SubState']}){again}")
+        raise NotFound(f"{name} is not running: it is {facts['ActiveState']} ({facts['SubState']}){again}")
     why = ""
     if facts.get("Transient") == "yes":
-        why = f"{name} is a transient unit, which is gone when it stops"
+        why = f"{name} is a transient unit, which disappears when it stops"
     elif facts.get("CanStart") == "no" or "yes" in (facts.get("RefuseManualStart"), facts.get("RefuseManualStop")):
-        why = f"{name} may not be started or stopped by hand"
+        why = f"{name} does not allow manual starts or stops"
     quoted = shlex.quote(name)
     return {
         "what": name,
@@ -100,17 +100,17 @@ def container(name: str) -> dict[str, Any]:
         if output and output.split()[0].isdigit():
             break
     else:
-        raise NotFound(f"neither docker nor podman has a container {name}")
+        raise NotFound(f"neither docker nor podman has a container named {name}")
     pid, removed = output.split()
     if pid == "0":
-        raise NotFound(f"the container {name} does not run")
+        raise NotFound(f"the container {name} is not running")
     return {
         "what": f"the container {name}",
         "pid": int(pid),
         "find": [engine, "inspect", "--format", "{{.State.Pid}}", name],
         "start": [engine, "start", name],
         "hold": [engine, "stop", name],
-        "no_start": f"the container {name} is removed when it ends (--rm)" if removed == "true" else "",
+        "no_start": f"the container {name} is removed when it stops (--rm)" if removed == "true" else "",
         "log": ["python3", "-c", FOLLOW, engine, "logs", name],
         "backlog": [engine, "logs", "--tail=5000", name],
     }
@@ -123,18 +123,20 @@ def pid_file(path: str, start: str) -> dict[str, Any]:
                 raise NotFound(f"{path} is not a file")
             text = file.read(100).decode("utf-8", "replace").strip()
     except OSError as error:
-        raise NotFound(f"{path} cannot be read: {error.strerror}") from None
+        raise NotFound(f"cannot read {path}: {error.strerror}") from None
     if not text.isdigit() or int(text) < 2:
-        raise NotFound(f"{path} holds {text[:20]!r}, which is not a process")
+        raise NotFound(f"{path} contains {text[:20]!r}, which is not a valid process ID")
     if not os.path.isdir("/proc/" + text):
-        raise NotFound(f"{path} names process {text}, which does not run")
+        raise NotFound(f"{path} refers to process {text}, which is not running")
     return {
         "what": f"the server of {path}",
         "pid": int(text),
         "find": ["head", "-c", "20", path],
         "start": ["sh", "-c", start],
         "hold": None,
-        "no_start": "" if start else f"nobody said how the server of {path} is started again ([attach] start)",
+        "no_start": ""
+        if start
+        else f"there is no command to restart the server of {path} (set `start` under [attach])",
         "log": None,
         "backlog": None,
     }
@@ -190,7 +192,7 @@ def contained() -> dict[str, Any]:
             if is_here and not os.path.samefile(f"/proc/{pid}/root", "/"):
                 ports[pid] = len(listens(pid, alone=True))
     if not any(ports.values()):
-        raise NotFound("nothing in its container listens on a TCP port")
+        raise NotFound("no process in the container listens on a TCP port")
     pid = max(ports, key=ports.__getitem__)
     return {"what": "its container", "pid": pid, "find": [], "start": [], "hold": None, "no_start": ""}
 
@@ -206,22 +208,24 @@ def find(request: dict[str, str]) -> dict[str, Any]:
     facts = probe()
     time.sleep(STEADY_S)
     if probe()["pid"] != facts["pid"]:
-        raise NotFound("{} was restarted just now: it does not run steadily".format(facts["what"]))
+        raise NotFound("{} is unstable: it has just restarted".format(facts["what"]))
     pid, log = facts["pid"], request.get("log")
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             argv = file.read(1 << 20).decode("utf-8", "replace").split("\0")[:-1]
         facts["program"] = os.readlink(f"/proc/{pid}/exe")
         if os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"):
-            facts["no_network"] = f"{facts['what']} has a network of its own, apart from its host's"
+            facts["no_network"] = f"{facts['what']} does not use the host's network namespace"
     except OSError:
-        raise NotFound(f"{facts['what']} is process {pid}, which root may not look at (CAP_SYS_PTRACE)") from None
+        raise NotFound(
+            f"{facts['what']} is process {pid}, which root is not allowed to inspect (it needs CAP_SYS_PTRACE)"
+        ) from None
     if log:
         if not os.path.isfile(log):
-            raise NotFound(f"its log {log} is not there")
+            raise NotFound(f"the log file {log} does not exist")
         facts["log"], facts["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
     if not facts["log"]:
-        raise NotFound("nobody said where its log is ([attach] log)")
+        raise NotFound("the location of the server's log is unknown (set `log` under [attach])")
     return {**facts, "argv": argv, "listens": listens(pid)}
 
 

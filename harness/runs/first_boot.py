@@ -197,7 +197,7 @@ def _digests(project: Project, members: Collection[str]) -> list[str]:
             users = [name for name, one in project.services.items() if one.container.image == image]
             if not set(users).isdisjoint(members):
                 raise
-            hint = f"If the cluster does not need {join_names(users)}, `profiles: [unused]` leaves a service out."
+            hint = f"If the cluster does not need {join_names(users)}, add `profiles: [unused]` to skip a service."
             raise UnavailableProgram(error.problem, remedy=f"{error.remedy}\n  {hint}".strip()) from None
     return digests
 
@@ -217,12 +217,12 @@ def _boot(
     plan: Plan, file: SystemFile, project: Project, path: Path, results: Path, progress: Progress
 ) -> tuple[Recognized, bool]:
     """What the services show, and whether it may be remembered (rule 2)."""
-    progress.announce(f"booting the services of {Path(file.compose).name} once, to see what they are")
+    progress.announce(f"booting the services in {Path(file.compose).name} once to identify them")
     named = [each for each in compose.formats() if file.system in ("", each.name)]
     formats = [each for each in compose.formats() if any(each is one or decides(each, one) for one in named)]
     logs = {name: ServiceLog(name, formats) for name in guess.in_order(project.services)}
     with (
-        progress.working("the first boot") as work,
+        progress.working("waiting for the first boot") as work,
         _deployed(plan, results, work) as lab,
         document.blaming_old_releases(logs),
     ):
@@ -280,7 +280,10 @@ def _propose(
 ) -> None:
     """Rule 5.  Raises UsageError, which names the file, unless there is nothing to propose."""
     names = [one.name for one in trial.members.values()]
-    progress.announce(f"{join_names(names)} are no system that Onethrone knows; killing each once to see what they log")
+    progress.announce(
+        f"Onethrone does not recognize the software on {join_names(names)}; killing each server once to see what "
+        "they log"
+    )
     servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
     ports = knowledge.common_ports({name: one for name, one in servers.items() if isinstance(one, RunningServer)})
     with progress.working("killing and restarting each member", usually_s=USUALLY_S):
@@ -318,14 +321,17 @@ def _one_shard(
     """The shard that the file names, or else the largest.  The servers of the others decide.  Raises UsageError."""
     answers = lab.ask(described, [name for name, log in logs.items() if log.format is tier.format])
     if why := next(filter(None, (one.no_deadlines for one in answers.values())), ""):
-        raise UsageError(f"the logs show {tier}, but not its shards: {why}", where=file.compose)
+        raise UsageError(f"the logs show {tier}, but its shards could not be determined: {why}", where=file.compose)
     shards = in_force.shards({name: one for name, one in answers.items() if one.shard})
     fitting = [shard for shard in shards if len(shard) >= tier.members_min and {*file.members} in (set(), {*shard})]
     if not fitting:
         raise UsageError(
-            f"a run tests one shard with its replicas, and the shards are {'; '.join(map(join_names, shards))}",
+            "a run tests one shard and its replicas, but no shard fits; the shards are "
+            f"{'; '.join(map(join_names, shards))}",
             where=file.compose,
-            remedy="List one of them as `members`." if file.members else "Add a replica to one of them.",
+            remedy="List the servers of one shard as `members`."
+            if file.members
+            else "Add a replica to one of the shards.",
         )
     own, others = fitting[0], [name for shard in shards if shard is not fitting[0] for name in shard]
     answers = {name: answers[name] for name in own} | {
@@ -342,7 +348,7 @@ def _own_settings(lab: _Lab, file: SystemFile, project: Project, path: Path) -> 
         _refuse_exited_members(lab, file, project)
         if order.time_left_s(began_s) <= 0:
             problem = "\n".join([assumed.no_deadlines, *order.quote_errors(lab.hosts[name] for name in file.members)])
-            remedy = joined(" ", ["Correct the command under [in_force].", more_time(order.waited_s(began_s))])
+            remedy = joined(" ", ["Fix the command under [in_force].", more_time(order.waited_s(began_s))])
             raise UsageError(problem, where=str(path), remedy=remedy)
         time.sleep(AGAIN_S)
     return msgspec.structs.replace(assumed, unformed=False)
@@ -535,7 +541,7 @@ def _save_logs(lab: _Lab, plan: Plan, controller_log: Path, results: Path) -> Pa
         shutil.copyfile(controller_log, folder.log)
         folder.link_by_name()
     except (OSError, UsageError) as error:
-        warn(f"the logs of the first boot cannot be saved: {error}")
+        warn(f"cannot save the logs of the first boot: {error}")
         return None
     return folder.path
 

@@ -95,7 +95,7 @@ class _Step:
     change: Reconfigure
     is_accepted: bool = False
     may_have_happened: bool = False
-    error: str = "no server could be asked"
+    error: str = "no server was available to receive the request"
     led_at: float = field(default_factory=time.monotonic)
     """When it began, or last found a leader."""
     logged: set[str] = field(default_factory=set)
@@ -189,7 +189,7 @@ class MemberChanges:
         if leaves and not self._monitor.members.is_member(leaves):
             raise _Abandoned(f"{leaves} is not a member")
         if leaves and leaves in self._leaving.values():
-            raise _Abandoned(f"{leaves} is being removed already")
+            raise _Abandoned(f"{leaves} is already being removed")
         staying = {host for host in members.voters if not self._monitor.members.may_be_removed(host)}
         staying -= {leaves, *self._leaving.values()}
         if leaves and not staying:
@@ -197,9 +197,11 @@ class MemberChanges:
         if len(staying) + bool(joins) < min_voters:
             raise _Abandoned(f"fewer than {min_voters} voters might be left")
         if joins != leaves and self._monitor.members.is_member(joins):
-            raise _Abandoned(f"{joins} {'may be' if role_in(members, joins) == NONE else 'is'} a member already")
+            raise _Abandoned(
+                f"{joins} {'may already be' if role_in(members, joins) == NONE else 'is already'} a member"
+            )
         if joins and not self._rules.same_host and joins not in self._monitor.view().spares:
-            raise _Abandoned(f"{joins} has had a server, and this system cannot use such a host again")
+            raise _Abandoned(f"{joins} has run a server before, and this system cannot reuse a host")
 
     def _add(self, procedure: _Procedure) -> None:
         host, before = procedure.joins, self._members()
@@ -215,7 +217,7 @@ class MemberChanges:
                 self._deployment.leave(host, procedure.deadline_s)
             raise
         if not any(self._has_joined(host) for _ in self._until_deadline()):
-            raise _Abandoned(f"{host} was added, and has not joined: {self._monitor.describe([host])}")
+            raise _Abandoned(f"{host} was added, but has not joined: {self._monitor.describe([host])}")
         self._deployment.faults.sync_data(
             [host], procedure.deadline_s
         )  # like the first servers, once they had a leader
@@ -259,10 +261,12 @@ class MemberChanges:
             procedure.has_acted |= outcome != "fail"
             self._monitor.note_change(outcome, step.change, None if outcome == "ok" else step.error)
         if outcome != "ok":
-            raise _Abandoned(f"{host} was not {'surely ' if outcome == 'info' else ''}{_DONE[action]}: {step.error}")
+            raise _Abandoned(
+                f"{host} {'may not have been' if outcome == 'info' else 'was not'} {_DONE[action]}: {step.error}"
+            )
         self._confirmed.add(name)
         procedure.steps.append(action)
-        self._monitor.log(f"{name} {host} is {_DONE[action]}")
+        self._monitor.log(f"{name} {host} was {_DONE[action]}")
 
     def _repeat(self, procedure: _Procedure, step: _Step, start: Callable[[], object]) -> bool:
         """Try the step until a majority lists it.  Returns False at its deadline."""
@@ -301,11 +305,16 @@ class MemberChanges:
             step.error = f"{via}: {problem}"
             if problem not in step.logged and len(step.logged) < LOGGED_MAX:
                 step.logged.add(problem)
-                self._monitor.log(f"{change.change} {change.host} is not {_DONE[change.action]} yet: {step.error}")
+                self._monitor.log(
+                    f"{change.change} {change.host} has not been {_DONE[change.action]} yet: {step.error}"
+                )
             return False
-        step.is_accepted, step.error = True, f"{via} accepted it, and no majority lists it"
+        step.is_accepted, step.error = (
+            True,
+            f"{via} accepted the change, but it does not appear on a majority of the servers",
+        )
         if why := self._polls.problems.get(via):
-            step.error += f" ({via} gives no list: {printable(why)})"
+            step.error += f" ({via} did not list its members: {printable(why)})"
         return True
 
     def _via(self, step: _Step, number: int) -> str:

@@ -107,7 +107,7 @@ class MemberPolls:
             except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
                 if (problem := str(error) or type(error).__name__) != self.problems.get(host):
                     self.problems[host] = problem
-                    LOG.info("%s: no list of members: %s", host, problem)
+                    LOG.info("%s: cannot list the members: %s", host, problem)
             took_s = time.monotonic() - began
 
     def _poll(self, host: str) -> None:
@@ -123,5 +123,8 @@ class MemberPolls:
         """Raises ValueError for a list that the checker would refuse."""
         listed = [*members.voters, *members.learners]
         if not members.voters or len(set(listed).intersection(self._hosts)) < len(listed):
-            raise ValueError(f"it lists {listed}, which has no voter, or is not a list of different hosts of this run")
+            raise ValueError(
+                f"the server lists the members {listed}, but they must be distinct hosts of this run, with at least "
+                "one voter"
+            )
         return Members(*(tuple(sorted(hosts, key=self._hosts.index)) for hosts in (members.voters, members.learners)))

@@ -183,7 +183,7 @@ def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None
             f"{plan.time.limit_s:g} s is too short: a run needs at least {MIN_DURATION_S:g} s, and more if its servers "
             "have long timeouts",
             where=Message(Option("time_limit_s"), " (in a plan, [time] limit_s)"),
-            remedy="Leave it out to get a length that suits your servers.",
+            remedy="Omit the time limit to get a duration that suits your servers.",
         )
     system = plans.system_of(plan)
     for fault_type in (FAULT_TYPES[name] for name in plan.nemesis.faults):
@@ -191,7 +191,7 @@ def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None
         if RELEASES in fault_type.backends:
             why = mixed.why_no_upgrade(system, plans.host_names(plan)[0])
         if why:
-            raise UsageError(f"{fault_type.name}: {why}", remedy=Message("Leave it out of ", Option("faults"), "."))
+            raise UsageError(f"{fault_type.name}: {why}", remedy=Message("Remove it from ", Option("faults"), "."))
 
 
 def _time_limit_warning(plan: plans.Plan) -> str:
@@ -204,12 +204,15 @@ def _time_limit_warning(plan: plans.Plan) -> str:
         try:
             run_schedule.generate(usual, plans.system_of(usual), set(BACKENDS))
         except UsageError as error:
-            return f"warning: with the default timeouts of {name}, {error.message}. Yours are known only after the boot"
+            return (
+                f"warning: with the default timeouts of {name}, {error.message}. Your actual timeouts are not known "
+                "until the first boot"
+            )
     return ""
 
 
 def _nothing_to_repeat() -> UsageError:
-    remedy = Message("Give a run with ", Option("schedule"), ".")
+    remedy = Message("Specify the run to repeat with ", Option("schedule"), ".")
     return UsageError("there is no schedule to repeat", where=Option("repeat"), remedy=remedy)
 
 
@@ -396,7 +399,7 @@ def _as_in_plan(value: object) -> object:
 
 def _ssh_config(path: StrPath) -> str:
     if not os.path.isfile(path):
-        raise UsageError(Message(Option("ssh_config"), f" {path}: there is no such file (or it is a folder)"))
+        raise UsageError(Message(Option("ssh_config"), f" {path}: no such file (or it is a folder)"))
     return os.path.realpath(path)
 
 
@@ -427,7 +430,9 @@ def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text
     except UsageError as error:
         raise UsageError(
             error.message,
-            remedy=Message("Name another with ", Option("workload"), ", or use ", Option("workload"), " default."),
+            remedy=Message(
+                "Choose another workload with ", Option("workload"), ", or use ", Option("workload"), " default."
+            ),
         ) from None
     for reference in plan.guarantees or ():
         try:
@@ -436,9 +441,9 @@ def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text
             if plan_file is not None and not provenance.in_run(plan_file):
                 raise
             yield Message(
-                f"this run cannot be valid: {error.message}; ",
+                f"this run cannot pass: {error.message}; use ",
                 Option("guarantees", "none"),
-                " leaves your promises out",
+                " to skip your custom guarantees",
             )
 
 
@@ -449,10 +454,12 @@ def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
     )
 
     if plan.ensemble.bug:
-        servers = "every server that can have it" if plan.hosts.systems else "every server"
-        yield Message(f"the bug {plan.ensemble.bug} is planted in {servers}; ", Option("bug", "none"), " leaves it out")
+        servers = "every server that supports it" if plan.hosts.systems else "every server"
+        yield Message(
+            f"the bug {plan.ensemble.bug} is planted in {servers}; use ", Option("bug", "none"), " to disable it"
+        )
     if plan.nemesis.schedule and time_limit is not None:
-        yield Message(Option("time_limit_s"), " has no effect: a schedule that is given has its own length")
+        yield Message(Option("time_limit_s"), " has no effect, because the schedule determines how long the run lasts")
     yield from (f"warning: {weakness}" for weakness in run_schedule.weaknesses(plan))
 
 
@@ -482,13 +489,13 @@ def source_plan(
     """The plan that the options change: the one that is given, or that of the schedule's run, and notices."""
     if not (plan_path or schedule or hosts):
         raise UsageError(
-            "no hosts are given",
+            "no hosts were specified",
             remedy=Message(
-                "Give ",
+                "Use ",
                 Option("hosts", "lab:5"),
                 " for five throwaway hosts, ",
                 Option("hosts", "n1,n2,n3"),
-                " for your own, or a ",
+                " for your own hosts, or a ",
                 Option("plan"),
                 ".",
             ),
@@ -496,7 +503,10 @@ def source_plan(
     saved_plan = None if plan_path or schedule is None else _saved_plan(schedule, needed=not hosts)
     source = plan_path or saved_plan
     if supplied.uploads and not source:
-        raise UsageError("this schedule is not in a pack from which files were left out", where=Option("upload"))
+        raise UsageError(
+            "this option only applies to a pack that omits some files, and the schedule is not from such a pack",
+            where=Option("upload"),
+        )
     plan = load(source, trusted, of_run=saved_plan is not None, supplied=supplied) if source else plans.Plan()
     if not hosts:
         return plan, []
@@ -504,16 +514,16 @@ def source_plan(
     tested = run_op.system_under_test(schedule_file(schedule).parent) if schedule and not source else None
     if tested is not None and tested != (plan.system, ""):
         program = f"{tested.system} with the planted bug {tested.bug}" if tested.bug else tested.system
-        problem = f"{schedule} tested {program}, but has no plan.toml: only "
-        notices.append(Message(problem, Option("system"), " and ", Option("bug"), " say what runs now"))
+        problem = f"{schedule} tested {program}, but has no plan.toml, so only "
+        notices.append(Message(problem, Option("system"), " and ", Option("bug"), " determine what is tested now"))
     plan, left_out = _on_other_hosts(plan, provisioners.parse(hosts))
     if saved_plan is not None:
         if (saved_plan.parent / "simulated.json").exists():
             plan = plan.replace(name="")  # of the folder of simulated runs
-        notices.append(f"the plan is {saved_plan}, with the hosts {hosts}")
+        notices.append(f"using the plan {saved_plan} with the hosts {hosts}")
     if left_out:
         count = plural(len(plans.host_names(plan)), "host")
-        notices.append(Message(f"the plan's {left_out} left out: ", Option("hosts"), f" gives only {count}"))
+        notices.append(Message(f"the plan's {left_out} omitted, because ", Option("hosts"), f" specifies only {count}"))
     return plan, notices
 
 
@@ -549,7 +559,7 @@ def _saved_plan(schedule: Path, needed: bool) -> Path | None:
         raise UsageError(
             Message(
                 Option("schedule"),
-                f" {schedule}: there is no plan beside it that says on which hosts; give ",
+                f" {schedule}: there is no plan.toml next to this schedule, so specify the hosts with ",
                 Option("hosts"),
             )
         )

@@ -41,14 +41,14 @@ from onethrone.harness.systems.packages.program_cache import Tree, UnavailablePr
 from onethrone.harness.systems.programs import SOURCES, fetched
 from onethrone.nemesis.formatting import join_names
 
-HIDDEN = "Hosts do not see your own files: lab hosts hide /tmp, /var/tmp, /home and /root."
+HIDDEN = "The hosts cannot see your local files: lab hosts hide /tmp, /var/tmp, /home and /root."
 """The usual reason why a host lacks a program that the user has."""
 _PROBLEMS = {
     "missing": "{name} is not installed",
-    "denied": "the user {user} may not run {detail}",
+    "denied": "the user {user} is not allowed to run {detail}",
     "platform": "{name} was built for {detail}",
     "import": "{name} cannot be imported: {detail}",
-    "no-user": "there is no user {user} to run the commands",
+    "no-user": "the user {user}, who should run the commands, does not exist",
 }
 VERSION_S = 10.0
 """Maximum seconds for a program to print its version."""
@@ -63,10 +63,10 @@ class UnrunnableCommand(UsageError):
         hosts_of: dict[str, list[str]] = {}
         for host, line in last_lines.items():
             hosts_of.setdefault(line[:300], []).append(host)
-        problem = "a program or library that the server needs is missing, or may not be run"
-        remedy = f"{HIDDEN}\n  Install it there for every user, or name it under [programs] in a system file."
+        problem = "a program or library that the server needs is missing or not executable"
+        remedy = f"{HIDDEN}\n  Install it system-wide on the hosts, or list it under [programs] in a system file."
         if any(NOT_STARTED in line for line in hosts_of):
-            problem, remedy = "the image cannot run this", "Check the entrypoint, the command and the user."
+            problem, remedy = "the container cannot run its command", "Check the entrypoint, the command and the user."
         super().__init__(
             "\n".join(
                 f"{', '.join(hosts)}: {problem}" + (f": {line}" if line else "") for line, hosts in hosts_of.items()
@@ -282,7 +282,7 @@ def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
     reasons = signals.thread_map(lambda host: host.store.why_no_containers(), hosts.values(), CONNECTING_AT_ONCE)
     if unable := {name: why for name, why in zip(hosts, reasons, strict=True) if why}:
         raise UsageError(
-            f"{', '.join(unable)}: containers cannot be started: {next(iter(unable.values()))}",
+            f"{', '.join(unable)}: cannot start containers: {next(iter(unable.values()))}",
             remedy="Use a lab, or hosts with Linux 5.11 or later on which root has SYS_ADMIN.\n  "
             "The hosts' files must not be on an overlay themselves: inside Docker, make /var/tmp a volume.",
         )
@@ -302,17 +302,23 @@ def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, 
     if code == "platform":
         return problem, f"Build {name} for the hosts."
     if code not in ("missing", "denied"):
-        return problem, "Add what it lacks to [programs]." if code == "import" else "Create it, or change `user`."
+        return (
+            problem,
+            "Add the missing dependency to [programs]." if code == "import" else "Create the user, or change `user`.",
+        )
     if package:
-        return f"the package {package} has no {name}", "Name a command or a Python module that the package installs."
+        return (
+            f"the package {package} does not provide {name}",
+            "Use the name of a command or Python module that the package installs.",
+        )
     if program.debian and code == "missing":
         return problem, f"Install it on the hosts, as root: apt-get install {program.debian}"
     command = os.path.basename(name)
     upload = f'{command} = {{ upload = "{shutil.which(name) or f"path/to/{command}"}" }}'
     return (
         problem,
-        f"{HIDDEN}\n  Install {command} there for every user, or name it in a system file: [programs] {upload}"
-        '\n  If conda-forge has it, { conda = "PACKAGE" } fetches it.',
+        f"{HIDDEN}\n  Install {command} system-wide on the hosts, or list it in a system file: [programs] "
+        f'{upload}\n  If it is on conda-forge, use {{ conda = "PACKAGE" }} to download it.',
     )
 
 
@@ -361,10 +367,10 @@ def compared(records: Sequence[ProgramRecord], original_run: Path) -> list[Progr
 def describe(program: Program) -> str:
     """What a run does about a program, for a dry run."""
     if program.upload:
-        return f"gets {program.name}, uploaded from {program.upload}"
+        return f"receives {program.name}, uploaded from {program.upload}"
     if program.image:
-        return f"gets the image {program.image}"
+        return f"receives the image {program.image}"
     if program.is_fetched:
         package = f"{program.conda or program.pypi} {program.version}".strip()
-        return f"gets {program.name}, from {package} on {'conda-forge' if program.conda else 'PyPI'}"
-    return f"must have {program.name}" + (f", from Debian's package {program.debian}" if program.debian else "")
+        return f"receives {program.name} from the {'conda-forge' if program.conda else 'PyPI'} package {package}"
+    return f"must already have {program.name}" + (f" (Debian package {program.debian})" if program.debian else "")

@@ -27,7 +27,7 @@ WAIT_S = 3600.0
 """Seconds that a cluster waits for its hosts."""
 POLL_S = 0.1
 LOG_EVERY_S = 10.0
-_REMEDY = "End that cluster first, or give this one other hosts."
+_REMEDY = "Close the other cluster first, or use different hosts."
 
 
 @contextlib.contextmanager
@@ -49,9 +49,9 @@ def reserved(spec: HostSpec, log: Callable[[str], object], owner: int, wait_s: f
                 if _owner(path) == str(owner):
                     raise UsageError(f"this process already has a cluster on {host}", remedy=_REMEDY)
                 if time.monotonic() >= deadline:
-                    raise HarnessError(f"another cluster still uses {host} after {wait_s:g} s", remedy=_REMEDY)
+                    raise HarnessError(f"another cluster is still using {host} after {wait_s:g} s", remedy=_REMEDY)
                 if time.monotonic() >= next_log:
-                    log(f"waiting for {host}: another cluster uses it")
+                    log(f"waiting for {host}, which another cluster is using")
                     next_log = time.monotonic() + LOG_EVERY_S
                 time.sleep(POLL_S)
         yield
@@ -76,7 +76,7 @@ def _try_lock(path: Path, owner: int, stack: contextlib.ExitStack) -> bool:
         file = path.open("ab", buffering=0)
     except OSError as error:
         remedy = "Set XDG_STATE_HOME to a folder that you can write to."
-        raise HarnessError(f"{path}: the hosts cannot be reserved: {error.strerror}", remedy=remedy) from None
+        raise HarnessError(f"{path}: cannot reserve the hosts: {error.strerror}", remedy=remedy) from None
     with contextlib.ExitStack() as attempt, contextlib.suppress(BlockingIOError, FileNotFoundError):
         fcntl.flock(attempt.enter_context(file), fcntl.LOCK_EX | fcntl.LOCK_NB)
         if os.path.samestat(os.fstat(file.fileno()), path.stat()):  # or its last holder has just removed it

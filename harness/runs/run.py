@@ -119,16 +119,16 @@ from onethrone.nemesis.scheduler import UndoFailure
 
 LOG = logging.getLogger("onethrone.run")
 
-MAKE_ROOM = Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
+MAKE_ROOM = Message("Free up disk space, or save results elsewhere with ", Option("results"), ".")
 
 REFUSALS: dict[type, str] = {
-    UnreadableLog: "a log is not understood",
+    UnreadableLog: "a server's log was not recognized",
     IncompleteLog: "a log file cannot be read",
-    UnusableClients: "the client does not start",
+    UnusableClients: "the client did not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
-    NoWorkReported: "no act can be judged",
-    NoEpochs: "the leader names no epoch",
-    SetupFailed: "the set-up failed",
+    NoWorkReported: "no candidate produced usable ACT lines",
+    NoEpochs: "the leader reports no epoch",
+    SetupFailed: "the setup failed",
 }
 
 EXIT_GRACE_S = 5.0
@@ -187,7 +187,7 @@ class RunOutcome:
     def summary(self) -> str:
         lines = [self.verdict.summary, report_in(self.folder.path) or str(self.folder.path)]
         if self.verdict.unconfirmed:
-            lines.insert(1, f"Repeat it at your own settings: {confirm_command(self.folder.path)}")
+            lines.insert(1, f"To reproduce it with your normal timeouts: {confirm_command(self.folder.path)}")
         return self.around("\n".join(lines))
 
     def around(self, verdict: str) -> str:
@@ -198,7 +198,7 @@ class RunOutcome:
         elif isinstance(self.error, NoFirstLeader):
             lines.insert(0, f"The cluster did not start: {self.failure}")
         elif self.failure:
-            lines.insert(0, f"The harness failed: {self.failure}")
+            lines.insert(0, f"Onethrone could not finish the run: {self.failure}")
         return "\n".join(filter(None, [*lines, self.repair]))
 
     def to_json(self) -> dict[str, Any]:
@@ -290,7 +290,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     schedule, left_out = run_schedule.load_schedule(plan)
     if left_out:
         progress.announce(
-            f"left out of the schedule, as only {', '.join(plan.nemesis.faults)} are asked for: {left_out}"
+            f"omitted from the schedule, because you selected only {', '.join(plan.nemesis.faults)}: {left_out}"
         )
     if schedule is not None:
         system = system_of(plan)
@@ -350,7 +350,7 @@ def _has_history(folder: RunFolder) -> bool:
 def _describe_error(error: BaseException, folder: RunFolder) -> str:
     """Why the run ended early."""
     if isinstance(error, OSError):
-        return f"{error.filename or folder.path}: cannot be used: {error.strerror or error}"
+        return f"cannot access {error.filename or folder.path}: {error.strerror or error}"
     if isinstance(error, KeyboardInterrupt):
         return str(error) or "interrupted"
     return str(error) if isinstance(error, HarnessError | UsageError) else describe_unexpected(error)
@@ -395,7 +395,7 @@ class _Run:
                         progress.announce(f"these hosts rule out {line}")
                 faults, capabilities = schedule, _needed_capabilities(capabilities, plan, system, schedule)
                 if left_out:
-                    progress.announce(f"left out of the schedule, to stay within its limits: {left_out}")
+                    progress.announce(f"omitted from the schedule to stay within the limits on faults: {left_out}")
             schedule.save(folder.schedule)
             whole = WithServices(system, cluster.services)
             with (
@@ -423,7 +423,7 @@ class _Run:
     ) -> None:
         """Begin the history, and go through the phases with the injectors up."""
         self.folder.begin()
-        self.progress.log(f"this run is saved in {self.folder.path}")
+        self.progress.log(f"saving this run in {self.folder.path}")
         profile = system.profile()
         schedule = faults if isinstance(faults, Schedule) else faults.schedule
         upgrades = list(releases.by_version.values())
@@ -439,13 +439,13 @@ class _Run:
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
         size = plural(len(run.candidates), "candidate") if run.candidates else plural(len(run.voters), "server")
-        self.progress.announce(f"testing {run.cluster_under_test} ({size}), with seed {run.seed}")
+        self.progress.announce(f"testing {run.cluster_under_test} ({size}) with seed {run.seed}")
         for line in run.assumptions:
             self.progress.announce(line)
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
         if run.default_faults and (reason := why_no_deadline(run)):
-            self.progress.announce(f"this run cannot be valid: {reason.message}")
+            self.progress.announce(f"this run cannot pass: {reason.message}")
         monitor = ClusterMonitor(
             recorder,
             self.names,
@@ -492,7 +492,7 @@ class _Run:
             records = programs.compared(records, Path(self.plan.nemesis.schedule).parent)
         for record in (record for record in records if record.original_sha256):
             self.progress.announce(
-                f"{record.name} is not the build that the original run had: its SHA-256 begins with "
+                f"{record.name} is a different build than in the original run: its SHA-256 begins with "
                 f"{record.sha256[:16]}, not {record.original_sha256[:16]}"
             )
         return {"programs": msgspec.to_builtins(records)} if records else {}
@@ -506,12 +506,12 @@ class _Run:
         heal += ["-F", str(spec.ssh_config)] if spec.ssh_config else []
         heal += ["--directory", directory] if directory != STATE_DIRECTORY else []
         problems = " ".join("; ".join(self.still_broken).split())
-        return f"STILL BROKEN: {problems}. Repair that by hand, then run `{shlex.join(heal)}`."
+        return f"STILL BROKEN: {problems}. Fix this by hand, then run `{shlex.join(heal)}`."
 
     def create_system(self, cluster: Cluster, directory: str, schedule: Schedule | None) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
         if self.plan.attach.enabled:
-            self.progress.log("looking for the servers that run there")
+            self.progress.log("looking for running servers on the hosts")
             return attach(self.plan, cluster, directory, dry_run=False)
         ensemble = dataclasses.replace(
             ensemble_of(self.plan, nodes_of(cluster, directory)),
@@ -670,13 +670,15 @@ class Phases:
             try:
                 files.write_atomically(self.folder.schedule, recorded.to_json().encode())
             except OSError as error:
-                self.progress.announce(f"the times of this run are not saved: {_describe_error(error, self.folder)}")
+                self.progress.announce(
+                    f"could not save the actual fault times of this run: {_describe_error(error, self.folder)}"
+                )
 
     def showing_time_left(self, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
         """Show the schedule's time left, unless a terminal's live view already does."""
         if self.progress.terminal is not None:
             return contextlib.nullcontext()
-        return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
+        return self.progress.working("running the schedule", usually_s=schedule.expected_s)
 
     def start_servers(self) -> None:
         """Returns when the cluster has a leader.  Raises HarnessError and SetupFailed."""
@@ -719,12 +721,14 @@ class Phases:
         # A first leader may be alone, until the others have joined it.
         patience_s = min(JOIN_ROUNDS * self.system.profile().timing.detect_s, self.start_s)
         if not self.monitor.wait(lambda monitor: monitor.converged(self.servers), patience_s):
-            self.progress.log(f"beginning without a common leader: {self.monitor.describe(self.servers)}")
+            self.progress.log(
+                f"starting although the servers do not agree on a leader: {self.monitor.describe(self.servers)}"
+            )
 
     def let_replicas_settle(self) -> None:
         """No failover is due before the deciders know the replicas, so an earlier fault would test nothing."""
         if self.run_op.replication and (settle_s := self.run_op.replication.settle_s):
-            self.progress.log(f"waiting {settle_s:g} s, until the replicas can be promoted")
+            self.progress.log(f"waiting {settle_s:g} s for the replicas to become eligible for promotion")
             self.monitor.wait(lambda _: False, settle_s)
 
     def enforces_convergence(self) -> bool:
@@ -774,12 +778,12 @@ class Phases:
     def fail_without_leader(self, waited_s: float) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
         situation, order = self.monitor.describe(self.servers), self.deployment.order
-        why = f"not every server follows one leader {waited_s:g} s after the start"
-        remedy: Text = Message(f"Look at the servers' logs in {self.folder.path}. ", boot_timeout.more_time(waited_s))
+        why = f"the servers did not agree on a leader within {waited_s:g} s of starting"
+        remedy: Text = Message(f"Check the servers' logs in {self.folder.path}. ", boot_timeout.more_time(waited_s))
         if exited := self.exited():
             who = "every server" if len(exited) == len(self.servers) else join_names(exited)
-            why = f"{who} ended before there was a leader"
-            remedy = f"Look at the servers' logs in {self.folder.path}."
+            why = f"{who} exited before a leader was elected"
+            remedy = f"Check the servers' logs in {self.folder.path}."
             if line := self.deployment.files.exit_reason(exited[0]):
                 remedy = f"{remedy} The log of {exited[0]} says: {line}"
         self.refuse_unrunnable()
@@ -789,25 +793,26 @@ class Phases:
         # The servers hold the ports that are to be tried.
         self.begin_shutdown()
         self.deployment.stop_servers(self.plan.time.collect_s)
-        self.progress.log("no first leader came; trying once more whether the hosts reach each other")
+        self.progress.log("no leader was elected; rechecking the network between the hosts")
         self.host_problems = network_problems(self.cluster, self.system)
         for name, identity in self.monitor.unknown_leaders().items():
-            self.host_problems[name] = (
-                f"{name} names {identity!r} as its leader, which is the identity of none of the servers"
-            )
+            self.host_problems[name] = f"{name} reports {identity!r} as its leader, but no server has that identity"
         if self.host_problems:
             first, *others = self.host_problems.values()
-            more = f" (and so on, for {plural(len(others), 'more host')})" if others else ""
+            more = f" (and similar problems on {plural(len(others), 'more host')})" if others else ""
             raise HarnessError(
-                f"no first leader came, and the servers are not to blame: {first}{more}",
-                remedy="`onethrone hosts check` tries the hosts again, `onethrone system check` a system's patterns.",
+                f"no leader was elected, because of a problem with the test setup: {first}{more}",
+                remedy=(
+                    "Run `onethrone hosts check` to test the hosts, or `onethrone system check` to test the "
+                    "system's log patterns."
+                ),
             )
         if incomplete.keys() & silent and not exited:  # a server that has exited may have had no time to create it
             self.host_problems = {name: f"{name}: {problem}" for name, problem in incomplete.items()}
             raise IncompleteLog(incomplete, str(self.folder.path))
         if unreadable:
-            self.host_problems = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
-            source = self.system.profile().reports_from or "what the plug-in reads"
+            self.host_problems = {name: f"could not read any state from the output of {name}" for name in unreadable}
+            source = self.system.profile().reports_from or "the output that the plug-in reads"
             advice: list[Text] = [
                 f"No fault was injected. The logs are in {self.folder.path}.",
                 Message(boot_timeout.more_time(waited_s), f" Otherwise, check {source}."),
@@ -928,7 +933,7 @@ class Phases:
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))
         if not reason:  # where a host was lost, nothing is judged that rests on its silence
-            self.progress.log("trying once more whether the hosts reach each other")
+            self.progress.log("rechecking the network between the hosts")
             self.host_problems = network_problems(self.cluster, self.system)
             for why in self.host_problems.values():
                 self.progress.log(why)
@@ -938,7 +943,7 @@ class Phases:
             for host, service in zip(self.cluster.services, self.system.profile().services, strict=False):
                 host_folders[host] = self.folder.service(service.startup.name)
         except OSError as error:
-            self.progress.announce(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
+            self.progress.announce(f"cannot download the logs and journals: {_describe_error(error, self.folder)}")
         else:
             self.deployment.files.inspect(host_folders, max(5.0, deadline - time.monotonic()))
         for problem in () if reason else by_hosts(self.deployment.files.log_problems()).splitlines():
@@ -961,12 +966,12 @@ class Phases:
         """The end of the clients: final reads, unless the run failed."""
         workload.stop()
         if not reason:
-            self.progress.log("reading everything back from every server")
+            self.progress.log("reading all values back from every server")
             ruined = [host for host in self.deployment.intake.changed_data if self.monitor.processes.all_exited([host])]
             collect_s, proof_s = self.plan.time.collect_s, PAST_DEADLINE * catch_up.deadline_ns(self.run_op) / 1e9
             reading_s = min(collect_s, max(collect_s / 2, proof_s))
             for host, problem in workload.final(reading_s, ruined).items():
-                self.progress.log(f"no final read of {host}: {problem}")
+                self.progress.log(f"the final read from {host} failed: {problem}")
         self.progress.log(workload.describe())
 
 
@@ -1001,7 +1006,7 @@ def _needed_capabilities(
             for fault_type in fault_types
             if host not in spared[fault_type] and (backend := fault_type.backend_on(of_host))
         }
-        unused = {name: reason or "no fault of this run needs it" for name, reason in of_host.items()}
+        unused = {name: reason or "no fault in this run needs it" for name, reason in of_host.items()}
         needed[host] = unused | dict.fromkeys(used, "")
     return needed
 
@@ -1028,7 +1033,7 @@ def _interruptible() -> Iterator[Callable[[], None]]:
     def interrupt(number: int, _: FrameType | None) -> None:
         nonlocal received
         if ended:
-            os.write(2, b"onethrone: already ending; please wait\n")
+            os.write(2, b"onethrone: already shutting down; please wait\n")
             return
         received = received or number
         if not held:

@@ -23,7 +23,7 @@ def main() -> int:
         argv = ["timeout", "-s", "KILL", str(request["within_s"]), "sh", "-c", request["command"]]
         status = subprocess.run(argv, cwd=folder, env=env, stdin=subprocess.DEVNULL, check=False).returncode
     if status in (-9, 137):
-        print(f"\nthe command did not end within {request['within_s']:g} s", file=sys.stderr)
+        print(f"\nthe command timed out after {request['within_s']:g} s", file=sys.stderr)
     return int(status != 0)
 
 

@@ -98,7 +98,7 @@ class ChildProcess:
                 os.kill(self.pid, signal.SIGTERM)
 
     def kill(self) -> None:
-        self.why = self.why or "it was killed"
+        self.why = self.why or "the process was killed"
         kill_session(self.pid)
 
 
@@ -151,10 +151,10 @@ def exit_reason(code: int, folder: Path, out_name: str = "out") -> str:
     The last line of a killed process is no reason.
     """
     if code < 0:
-        return f"its process was killed by {_signal_name(-code)}"
+        return f"the process was killed by {_signal_name(-code)}"
     result = json_output(folder, out_name)
     error = str(result.get("error") or result.get("failure") or "")
-    return (error.partition("\n")[0] or last_line(folder / "log") or f"its process exited with code {code}")[:500]
+    return (error.partition("\n")[0] or last_line(folder / "log") or f"the process exited with code {code}")[:500]
 
 
 def _signal_name(number: int) -> str:

@@ -18,8 +18,8 @@ BOOT_STEPS = 3
 _OVERLAP = 256
 _CHUNK = 1 << 20
 _NEMESIS = b'"process":"nemesis"'
-_BOOT = "starting the servers, and electing a first leader,"
-_SCHEDULE = "the schedule"
+_BOOT = "starting the servers and electing the first leader"
+_SCHEDULE = "running the schedule"
 
 
 class RunDeadlines(NamedTuple):
@@ -59,10 +59,10 @@ class PhaseTimer:
         self._steps = [
             (b"", 2 * time.request_s + deadlines.slack_s, _BOOT),
             (phase % b"calm", length_s + deadlines.slack_s, _SCHEDULE),
-            (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
-            (b'"f":"end","value":', deadlines.check_s, "checking"),
+            (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting the results"),
+            (b'"f":"end","value":', deadlines.check_s, "checking the history"),
         ]
-        allow(deadlines.hosts_s, "creating and connecting the hosts")
+        allow(deadlines.hosts_s, "creating and connecting to the hosts")
 
     def read(self, history: Path) -> None:
         """Read what was added to the history since the last call.  The file need not exist yet."""

@@ -84,7 +84,7 @@ def lock(file: Path, noun: str, trust: Trust = NO_TRUST) -> int:
     except OSError:
         os.close(fd)
         raise UsageError(
-            f"{file.parent}: this {noun} is already running", remedy="Wait for it, or stop it first."
+            f"{file.parent}: this {noun} is already running", remedy="Wait for it to finish, or stop it first."
         ) from None
     try:
         admit_folder(file.parent, trust)

@@ -160,7 +160,7 @@ def main(folder: Path, results: Path, request_json: str) -> int:
     try:
         files.write_atomically(folder / OUT, json.dumps(msgspec.to_builtins(ending)).encode())
     except OSError as error:
-        notify(f"{folder}: cannot be written: {error.strerror}")
+        notify(f"{folder}: cannot write to this folder: {error.strerror}")
         code = exit_codes.HARNESS_FAILED
     if request.has_log:
         for problem in filter(None, [ending.error, ending.record.repair if ending.record else ""]):
@@ -206,7 +206,8 @@ def _raised(error: BaseException) -> Ending:
         if os.environ.get("ONETHRONE_DEBUG"):
             traceback.print_exception(error)
         error = HarnessError(
-            f"the harness failed: {describe_unexpected(error)}", remedy="ONETHRONE_DEBUG=1 shows where."
+            f"internal error in Onethrone: {describe_unexpected(error)}",
+            remedy="Set ONETHRONE_DEBUG=1 to see the traceback.",
         )
     # A plug-in's subclass may be unknown to the parent.
     kind = next(kind for kind in type(error).__mro__ if kind.__module__.startswith(("onethrone.", "builtins")))

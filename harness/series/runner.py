@@ -143,8 +143,8 @@ class Series:
                 self.records = _read(folder / JOURNAL, noun)
                 self._journal = resources.enter_context(contextlib.closing(journal.Journal(folder / JOURNAL)))
             except OSError as error:
-                raise UsageError(f"{folder}: no run can be saved there: {error.strerror}") from None
-            with progress.working("waiting for the last run to stop", at_most_s=DEADLINES.end_s):
+                raise UsageError(f"{folder}: cannot save runs in this folder: {error.strerror}") from None
+            with progress.working("waiting for the previous run to stop", at_most_s=DEADLINES.end_s):
                 stop_orphans(self._running, DEADLINES.end_s)
             shutil.rmtree(self._running, ignore_errors=True)
             resources.callback(shutil.rmtree, self._running, ignore_errors=True)
@@ -215,12 +215,14 @@ class Series:
             files.write_atomically(self.folder / name, content)
         except OSError as error:
             raise self.write_error(error) from None
-        with warn_on_error(f"{self.folder}: the report cannot be written"):
+        with warn_on_error(f"{self.folder}: cannot write the report"):
             files.write_atomically(self.folder / PAGE, page().encode("utf-8", errors="replace"))
 
     def write_error(self, error: OSError) -> HarnessError:
         """The error to raise when a file in the folder cannot be written."""
-        return HarnessError(f"{self.folder}: cannot be written: {error.strerror}", remedy="Free some space there.")
+        return HarnessError(
+            f"{self.folder}: cannot write to this folder: {error.strerror}", remedy="Free up space there."
+        )
 
     def _has_room(self) -> bool:
         """See rule 2.  The runs of one series all have their hosts made here, or none has."""
@@ -285,12 +287,12 @@ def resumable(
 ) -> Iterator[Series]:
     """The series of a command that has `--resume`.  If anything ends the block early, it logs how to continue."""
     with Series(folder.path, noun, progress, trust, jobs) as series:
-        progress.announce(f"this {noun} is saved in {folder.path}")
+        progress.announce(f"saving this {noun} in {folder.path}")
         try:
             with folder.in_progress(has_verdict=False):
                 yield series
         except BaseException:  # Ctrl-C, too: whatever ends the series, its runs so far can be resumed
-            progress.announce(f"continue with: onethrone {command} --resume {shlex.quote(str(folder.path))}")
+            progress.announce(f"to continue, run: onethrone {command} --resume {shlex.quote(str(folder.path))}")
             raise
 
 
@@ -323,7 +325,7 @@ def _signals_noted(*, ending: bool = False) -> Iterator[list[int]]:
 
     def on_signal(number: int, _: FrameType | None) -> None:
         if signalled or ending:
-            os.write(2, b"onethrone: already ending; please wait\n")
+            os.write(2, b"onethrone: already shutting down; please wait\n")
         signalled.append(number)
 
     with signals.handled(signals.TERMINATING, on_signal):
@@ -358,4 +360,4 @@ def _read(file: Path, noun: str) -> list[RunRecord]:
         lines = (_old_files.upgrade_saved(line, JOURNAL) for line in journal.lines(file))
         return [_with_current_schedule(msgspec.json.decode(line, type=RunRecord)) for line in lines]
     except JSON_ERRORS as error:
-        raise UsageError(f"{file}: it is damaged, so start a new {noun}: {describe_json_error(error)}") from None
+        raise UsageError(f"{file}: the file is corrupt, so start a new {noun}: {describe_json_error(error)}") from None

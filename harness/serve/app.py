@@ -88,9 +88,9 @@ class Site:
         """The response to a request that we do not serve; None for any other."""
         url = request.environ["REQUEST_URI"]
         if request.method not in ("GET", "HEAD"):
-            return Response("only GET and HEAD\n", 405, {"Allow": "GET, HEAD"}, "text/plain")
+            return Response("only GET and HEAD requests are allowed\n", 405, {"Allow": "GET, HEAD"}, "text/plain")
         if not self._is_our_host(request.headers.get("Host", "")):
-            return Response("this server does not answer to that host name\n", 421, mimetype="text/plain")
+            return Response("this server does not accept requests for that host name\n", 421, mimetype="text/plain")
         if not url.startswith("/") or len(url) > URL_MAX:
             return Response("the URL is malformed or too long\n", 400, mimetype="text/plain")
         return None
@@ -236,12 +236,12 @@ def _static(name: str) -> BaseResponse:
 
 
 def _not_found(_: Exception) -> BaseResponse:
-    return _page(pages.message(404, "There is nothing here."), status=404)
+    return _page(pages.message(404, "Page not found."), status=404)
 
 
 def _internal_error(error: InternalServerError) -> BaseResponse:
     cause = error.original_exception
-    return _page(pages.message(500, f"This page failed: {type(cause).__name__}: {cause}"), status=500)
+    return _page(pages.message(500, f"Internal error: {type(cause).__name__}: {cause}"), status=500)
 
 
 def _add_default_headers(response: Response) -> Response:

@@ -316,7 +316,7 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
     }
     try:
         if file := _series_file(names):
-            fields |= {"kind": _SERIES[file], "sentence": "It has no summary yet."}
+            fields |= {"kind": _SERIES[file], "sentence": "No summary yet."}
             fields |= _of_series(_SERIES[file], _read(tree, folder / file)) if file.endswith(".json") else {}
             fields |= _of_main_run(tree, folder, _SERIES[file])
         else:
@@ -324,11 +324,11 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
             if "results.json" in names:
                 fields |= _of_results(_read(tree, folder / "results.json"))
             else:
-                fields["sentence"] = "It has no verdict: it was interrupted before it was judged."
+                fields["sentence"] = "No verdict: the run was interrupted before it was checked."
     except NotFound:
-        fields["sentence"] = "Its results cannot be read: no regular file"
+        fields["sentence"] = "Cannot read the results: not a regular file"
     except (*JSON_ERRORS, OverflowError) as error:
-        fields["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
+        fields["sentence"] = f"Cannot read the results: {describe_json_error(error)}"
     texts = (
         fields.get(name)
         for name in ("location", "kind", "verdict", "name", "system", "release", "bug", "sentence", "first", "impact")
@@ -411,7 +411,7 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
         bisection = msgspec.json.decode(_old_files.upgrade_saved(text, "bisect.json"), type=Bisection)
         answer, system = bisection.answer(), _text(bisection.system)
         if bisection.next() is not None:
-            return {"sentence": "It is not finished.", "system": system}
+            return {"sentence": "The bisection has not finished.", "system": system}
         return {
             "verdict": "passed" if answer.release else "inconclusive",
             "sentence": answer.sentence,

@@ -32,7 +32,7 @@ COLUMNS = {
     "system": "System",
     "bug": "Bug",
     "seed": "Seed",
-    "lasted": "Lasted",
+    "lasted": "Duration",
     "faults": "Faults",
     "epochs": "Elections",
     "first": "What happened",
@@ -152,11 +152,11 @@ def _entry(tree: Tree, path: Path) -> _Entry:
         real = tree.real(path)
         status = real.stat()
     except (NotFound, OSError):
-        return _Entry(path.name, "", False, 0, "it leads outside, or nowhere")
+        return _Entry(path.name, "", False, 0, "broken link, or outside the results folder")
     folder = real.is_dir()
     url = tree.url_path(path) + ("/" if folder else "")
     if not folder and not real.is_file():
-        return _Entry(path.name, "", False, 0, "it is not a file")
+        return _Entry(path.name, "", False, 0, "not a regular file")
     return _Entry(path.name, f"/r/{url}", folder, status.st_size, leads_to)
 
 
@@ -229,7 +229,7 @@ def _position(start: int, end: int, now: int, window: int) -> tuple[float, float
 def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
     """Kind, class of the epoch's colour, and what a tooltip says."""
     if kind == "working":
-        return "leading", "e0", kind if epoch is None else f"acting, token {epoch}"
+        return "leading", "e0", "working as leader" if epoch is None else f"working as leader, token {epoch}"
     if epoch is None:
         return kind, "", kind
     return kind, f"e{epoch % 6}", f"{kind}, epoch {epoch}"

@@ -145,9 +145,9 @@ def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
         systems, name = [each.get(key) for each in by_key], latest.system
         failed = [100 * system.failed / system.runs if system and system.runs else None for system in systems]
         if any(failed):
-            yield _trend(dates, "failures", f"{name}: runs that failed", "%", failed)
+            yield _trend(dates, "failures", f"{name}: failed runs", "%", failed)
         if any(medians := [system.median_ms if system else None for system in systems]):
-            yield _trend(dates, "elections", f"{name}: median election", "ms", medians)
+            yield _trend(dates, "elections", f"{name}: median election time", "ms", medians)
 
 
 def _trend(dates: Sequence[str], kind: str, caption: str, unit: str, numbers: Sequence[float | None]) -> Trend:

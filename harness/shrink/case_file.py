@@ -72,7 +72,7 @@ def parse(text: str | bytes, where: str = "case") -> SavedCase:
     try:
         document = json.loads(text)
         if not isinstance(document, dict):
-            raise UsageError(f"{where}: this is not a JSON object")
+            raise UsageError(f"{where}: expected a JSON object")
         _old_files.upgrade(document, "case")
         schedule = parse_schedule(json.dumps(document.get("schedule")), f"{where}: schedule")
         fields = {"bug": "", **document, "schedule": _NO_FAULTS}

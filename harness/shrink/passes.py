@@ -77,12 +77,13 @@ def _fixed_times(recovery_s: float, search: Search) -> None:
     fixed = timed(search.best.schedule)
     full_recovery_at_s = round(max(fixed.full_recovery_at_s, fixed.majority_at_s + recovery_s), 3)
     duration_s = round(full_recovery_at_s + max(fixed.duration_s - fixed.full_recovery_at_s, recovery_s), 3)
+    description = "replaced waits with fixed times"
     search.try_each([
         search.with_schedule(
-            replaced(fixed, until="", full_recovery_at_s=full_recovery_at_s, duration_s=duration_s), "fixed times"
+            replaced(fixed, until="", full_recovery_at_s=full_recovery_at_s, duration_s=duration_s), description
         ),
-        search.with_schedule(replaced(fixed, until=""), "fixed times"),
-        search.with_schedule(replaced(fixed), "fixed times for the faults"),
+        search.with_schedule(replaced(fixed, until=""), description),
+        search.with_schedule(replaced(fixed), "replaced the faults' waits with fixed times"),
     ])  # fmt: skip
 
 
@@ -92,7 +93,7 @@ def fewer_faults(search: Search) -> None:
     search.try_each([
         search.with_schedule(
             replaced(search.best.schedule.only(fault for fault in search.best.faults if fault.id in guess)),
-            f"with {', '.join(sorted(guess)) or 'no fault at all'}",
+            f"kept {', '.join(sorted(guess)) or 'no faults'}",
         )
         for guess in (frozenset(), *guesses)
     ])  # fmt: skip
@@ -105,7 +106,7 @@ def fewer_faults(search: Search) -> None:
         without = [
             search.with_schedule(
                 replaced(search.best.schedule.only(faults[:begin] + faults[end:])),
-                "without " + ", ".join(fault.id for fault in faults[begin:end]),
+                "removed " + ", ".join(fault.id for fault in faults[begin:end]),
             )
             for begin, end in reversed(list(pairwise(bounds)))
         ]
@@ -122,7 +123,7 @@ def _end_fault_phase_after_last_fault(search: Search) -> None:
     schedule = search.best.schedule
     ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
     end_s = min(schedule.majority_at_s, max([schedule.warm_up_s, *ends]))
-    search.try_each([search.with_schedule(majority_at(schedule, end_s), f"a storm of {end_s:g} s")])
+    search.try_each([search.with_schedule(majority_at(schedule, end_s), f"ended the fault phase at {end_s:g} s")])
 
 
 def fewer_servers(search: Search) -> None:
@@ -130,22 +131,30 @@ def fewer_servers(search: Search) -> None:
     schedule = search.best.schedule
     names = [f"n{number}" for number in range(1, schedule.servers)]
     numbers = [n for n in range(search.servers_min, schedule.servers) if not schedule.unknown_hosts(names[:n])]
-    search.try_each([search.with_schedule(replaced(schedule, servers=n), f"{n} servers") for n in numbers])
+    search.try_each(
+        [search.with_schedule(replaced(schedule, servers=n), f"reduced the cluster to {n} servers") for n in numbers]
+    )
 
 
 def no_holds(search: Search) -> None:
     """End each fault at its time, without waiting for the cluster.  On hosts, such a wait may take a whole bound."""
     faults = tuple(msgspec.structs.replace(fault, until="") for fault in search.best.faults)
-    search.try_one(search.with_schedule(replaced(search.best.schedule, faults=faults), "no fault is held"))
+    search.try_one(
+        search.with_schedule(
+            replaced(search.best.schedule, faults=faults), "faults no longer wait for the cluster to recover"
+        )
+    )
 
 
 def _default_parameters(search: Search) -> None:
     """Reset all simulation parameters at once, or else one by one."""
-    if search.try_one(search.with_parameters(SimulationParameters(), "default simulation parameters")):
+    if search.try_one(
+        search.with_parameters(SimulationParameters(), "reset all simulation parameters to their defaults")
+    ):
         return
     for name in non_default(search.best.parameters):
         parameters = msgspec.structs.replace(search.best.parameters, **{name: getattr(SimulationParameters(), name)})
-        search.try_one(search.with_parameters(parameters, f"the default for the simulation parameter {name}"))
+        search.try_one(search.with_parameters(parameters, f"reset the simulation parameter {name} to its default"))
 
 
 def simpler_faults(search: Search) -> None:
@@ -171,20 +180,26 @@ def _shorter_run(search: Search) -> None:
             search.best.faults[index].at_s,
             earliest,
             partial(earlier, index),
-            f"less time before {fault.id}",
+            f"moved {fault.id} earlier",
         )
     schedule = search.best.schedule
     end_s = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
-    _lower(search, schedule.majority_at_s, max([schedule.warm_up_s, *end_s]), majority_at, "a shorter storm")
-    _lower(search, search.best.schedule.warm_up_s, WARM_UP_S, warm_up, "a shorter warm-up")
+    _lower(search, schedule.majority_at_s, max([schedule.warm_up_s, *end_s]), majority_at, "shortened the fault phase")
+    _lower(search, search.best.schedule.warm_up_s, WARM_UP_S, warm_up, "shortened the warm-up")
 
 
 def _shorter_recovery(search: Search) -> None:
     """Shorten the recovery phases. The predicate checks that a correct server still converges."""
     schedule = search.best.schedule
-    _lower(search, schedule.full_recovery_at_s, schedule.majority_at_s, full_recovery_at, "a shorter majority recovery")
+    _lower(
+        search,
+        schedule.full_recovery_at_s,
+        schedule.majority_at_s,
+        full_recovery_at,
+        "shortened the majority recovery phase",
+    )
     schedule = search.best.schedule
-    _lower(search, schedule.duration_s, schedule.full_recovery_at_s, end_at, "a shorter full recovery")
+    _lower(search, schedule.duration_s, schedule.full_recovery_at_s, end_at, "shortened the full recovery phase")
 
 
 def _shorter_faults(search: Search) -> None:
@@ -196,7 +211,7 @@ def _shorter_faults(search: Search) -> None:
                 when.within_s,
                 FAULT_MIN_S,
                 partial(waiting, id_),
-                f"{id_} has a shorter wait for its trigger",
+                f"shortened the time that {id_} waits for its trigger",
             )
         for_s = fault_by_id(search.best.schedule, id_).for_s
         if for_s is not None:
@@ -205,7 +220,7 @@ def _shorter_faults(search: Search) -> None:
                 for_s,
                 FAULT_MIN_S,
                 partial(lasting, id_),
-                f"{id_} is shorter",
+                f"shortened {id_}",
             )
 
 
@@ -258,21 +273,21 @@ def fault_types(schedule: Schedule, id_: str) -> Steps:
             simpler_schedule = _with_fault(
                 schedule, old, type=fault_type.name, params={}, shape=shape, targets=targets_
             )
-            yield simpler_schedule, f"{id_} is a {fault_type.name}"
+            yield simpler_schedule, f"changed the type of {id_} to {fault_type.name}"
 
 
 def shapes(schedule: Schedule, id_: str) -> Steps:
     old = fault_by_id(schedule, id_)
     for shape in SIMPLE_SHAPES[1 : rank(old.shape, SIMPLE_SHAPES)] if old.shape else ():
-        yield _with_fault(schedule, old, shape=shape), f"{id_} has the shape {shape}"
+        yield _with_fault(schedule, old, shape=shape), f"changed the shape of {id_} to {shape}"
         if not old.targets:
-            yield _with_fault(schedule, old, shape=shape, targets="leader"), f"{id_} has the shape {shape}"
+            yield _with_fault(schedule, old, shape=shape, targets="leader"), f"changed the shape of {id_} to {shape}"
 
 
 def targets(schedule: Schedule, id_: str) -> Steps:
     old = fault_by_id(schedule, id_)
     for word in SIMPLE_TARGETS[old.when is None : rank(old.targets, SIMPLE_TARGETS)] if old.targets else ():
-        yield _with_fault(schedule, old, targets=word), f"{id_} is aimed at {word!r}"
+        yield _with_fault(schedule, old, targets=word), f"changed the target of {id_} to {word!r}"
 
 
 def triggers(schedule: Schedule, id_: str) -> Steps:
@@ -281,13 +296,13 @@ def triggers(schedule: Schedule, id_: str) -> Steps:
     if old.when is None:
         return
     for word in ("leader", "follower") if old.targets == REPORTER else (old.targets,):
-        yield _with_fault(schedule, old, when=None, targets=word), f"{id_} waits for no event"
+        yield _with_fault(schedule, old, when=None, targets=word), f"removed the trigger of {id_}"
     for field, simple in (("server", ""), ("after_ms", 0), ("nth", 1), ("nth", old.when.nth - 1)):
         if simple != getattr(old.when, field):
             when = msgspec.structs.replace(old.when, **{field: simple})
             yield (
                 _with_fault(schedule, old, when=when),
-                f"{id_} has a trigger {f'with {field} {simple}' if simple else f'without {field}'}",
+                f"simplified the trigger of {id_}: {f'{field} = {simple}' if simple else f'removed {field}'}",
             )
 
 
@@ -296,7 +311,7 @@ def ends(schedule: Schedule, id_: str) -> Steps:
     old = fault_by_id(schedule, id_)
     if old.for_s is None and not FAULT_TYPES[old.type].changes_members and schedule.majority_at_s > old.at_s:
         for_s = round(schedule.majority_at_s - old.at_s, 3)
-        yield _with_fault(schedule, old, for_s=for_s), f"{id_} is over when the storm is"
+        yield _with_fault(schedule, old, for_s=for_s), f"{id_} now ends with the fault phase"
 
 
 def params(schedule: Schedule, id_: str, name: str) -> Steps:
@@ -305,12 +320,15 @@ def params(schedule: Schedule, id_: str, name: str) -> Steps:
     value = old.params.get(name)
     yield (
         _with_fault(schedule, old, params={n: v for n, v in old.params.items() if n != name}),
-        f"{id_} has no {name}",
+        f"removed {name} from {id_}",
     )
     if isinstance(value, int | float) and not FAULT_TYPES[old.type].params[name].whole:
         for digits in (1, 2):
             rounded = type(value)(float(f"{value:.{digits}g}"))
-            yield _with_fault(schedule, old, params={**old.params, name: rounded}), f"{id_} has {name} {rounded:g}"
+            yield (
+                _with_fault(schedule, old, params={**old.params, name: rounded}),
+                f"rounded {name} of {id_} to {rounded:g}",
+            )
 
 
 # ---- lower numbers ---------------------------------------------------------------------------------------------------
@@ -363,7 +381,7 @@ def rounder(schedule: Schedule, id_: str) -> Steps:
     for decimals in (0, 1, 2):
         scale = 10**decimals
         at_s = int(old.at_s * scale) / scale
-        yield _with_fault(schedule, old, at_s=at_s), f"{id_} starts at {at_s:g} s"
+        yield _with_fault(schedule, old, at_s=at_s), f"rounded the start of {id_} to {at_s:g} s"
 
 
 def between(low: float, high: float) -> float | None:

@@ -147,16 +147,18 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
     try:
         result = case.run(save_to=out)
         if case.guarantee not in result.violated:
-            raise HarnessError(f"{case.guarantee} did not break again: the simulator is not deterministic")
+            raise HarnessError(
+                f"the saved case no longer violates {case.guarantee}, so the simulator is not deterministic"
+            )
         narrative = result.verdict.summary
-        with warn_on_error(f"{out}: the story cannot be written"):
+        with warn_on_error(f"{out}: cannot write the explanation"):
             impact = (each.text for each in result.verdict.impact if catalog.guarantee_of(each.code) == case.guarantee)
             narrative = f"{next(impact)} {explanation_of(result.ops, result.verdict, case.guarantee, is_shrunk=True)}"
         (out / EXPLANATION).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
         test.write_text(test_template.render(case, narrative), encoding="utf-8")
     except OSError as error:
-        raise HarnessError(f"{out}: the run cannot be saved: {error.strerror}") from None
+        raise HarnessError(f"{out}: cannot save the run: {error.strerror}") from None
     report_run(out, result.verdict)
     return narrative, test
 
@@ -167,20 +169,22 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
 def _check_source(source: SourceRun, run: Path, guarantee: str) -> None:
     """Raise UsageError if the run cannot be shrunk."""
     if source.bug and source.bug not in bugs.names():
-        raise UsageError(f"{run}: there is no bug {source.bug!r}", remedy="docs/node/bugs.md lists all planted bugs.")
+        raise UsageError(
+            f"{run}: unknown planted bug {source.bug!r}", remedy="docs/node/bugs.md lists all planted bugs."
+        )
     results = run / "results.json"
     has_verdict = run.is_dir() and results.exists()
     if has_verdict and violated_guarantees(results) is None:
         raise UsageError(
-            "this is not a verdict, so what the run broke is not known",
+            "this file is not a valid verdict, so shrink cannot tell which guarantee the run violated",
             where=str(results),
-            remedy="`onethrone check --json` of the run's history.jsonl prints the verdict again; "
-            "without a results.json, shrink judges the run itself.",
+            remedy="Run `onethrone check --json` on the run's history.jsonl to recreate the verdict. Or delete "
+            "results.json, and shrink will check the run itself.",
         )
     if has_verdict and not source.violated:
-        raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
+        raise UsageError(f"{run}: there is nothing to shrink, because this run violated no guarantee")
     if guarantee and has_verdict and not {*catalog.current_names([guarantee])} & {*source.violated}:
-        raise UsageError(f"{run}: this run did not break {guarantee}; it broke: {', '.join(source.violated)}")
+        raise UsageError(f"{run}: this run did not violate {guarantee}; it violated: {', '.join(source.violated)}")
 
 
 @contextlib.contextmanager
@@ -188,7 +192,7 @@ def _empty_folder(out: Path) -> Iterator[None]:
     """Create an empty folder, and remove it again if it stays empty."""
     try:
         if out.exists() and any(out.iterdir()):
-            raise UsageError(f"{out}: there is something in it already", remedy="Choose another folder.")
+            raise UsageError(f"{out}: the folder is not empty", remedy="Choose another folder.")
         out.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise UsageError(f"{out}: cannot save a run there: {error.strerror}") from None
@@ -216,29 +220,29 @@ def _initial_case(
             case = Case(source.schedule, (source.seed,), source.parameters or generate_parameters(source.seed))
             if not _violates(case, source, guarantee, predicate):
                 if not source.violated:
-                    raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-                log(f"seed {source.seed} no longer breaks {source.violated[0]}")
+                    raise UsageError(f"{run}: there is nothing to shrink, because this run violated no guarantee")
+                log(f"seed {source.seed} no longer violates {source.violated[0]}")
                 case = None
         if case is None:
             case = _search_seeds(source, guarantee, predicate, started + budget_s / 2, log)
     except BudgetSpent:
         case = None
     if case is None:
-        expected = guarantee or ", ".join(source.violated) or "any promise"
+        expected = guarantee or ", ".join(source.violated) or "any guarantee"
         raise NotReproduced(
-            f"{run}: its {plural(len(source.schedule.faults), 'fault')} did not break {expected} in "
-            f"{plural(predicate.runs, 'simulated run')}",
-            remedy=("A larger --budget, or more --runs, searches longer. " if predicate.runs < SEEDS_MAX else "")
-            + "The run itself can be repeated with `onethrone replay`, and its faults on fresh hosts with "
+            f"{run}: the run's {plural(len(source.schedule.faults), 'fault')} did not cause a violation of {expected} "
+            f"in {plural(predicate.runs, 'simulated run')}",
+            remedy=("To search longer, increase --budget or --runs. " if predicate.runs < SEEDS_MAX else "")
+            + "You can replay the original run with `onethrone replay`, or inject its faults on fresh hosts with "
             "`onethrone run --schedule`.",
         )
     faults = plural(len(case.faults), "fault")
-    log(f"seed {case.seeds[0]} breaks {predicate.guarantee}: {faults}, {case.schedule.servers} voters")
+    log(f"seed {case.seeds[0]} violates {predicate.guarantee} with {faults} and {case.schedule.servers} voters")
     if source.bug:
         with contextlib.suppress(BudgetSpent):  # the case fails all the same; the search ends before its first step
             predicate.baseline = predicate.verdict_without_bug(case, case.seeds[0])
         if predicate.baseline is False:
-            log(f"the correct server breaks a promise, too: the cause is not {source.bug}")
+            log(f"a guarantee is violated even without the planted bug, so {source.bug} is not the cause")
             predicate.baseline = None
     return case
 
@@ -262,8 +266,8 @@ def _search_seeds(
     source: SourceRun, guarantee: str, predicate: FailurePredicate, until: float, log: Callable[[str], None]
 ) -> Case | None:
     assert source.schedule is not None
-    faults = plural(len(source.schedule.faults), "fault breaks", "faults break")
-    log(f"searching for a seed with which its {faults} {guarantee or _or(source.violated)}")
+    faults = plural(len(source.schedule.faults), "fault causes", "faults cause")
+    log(f"searching for a seed with which the run's {faults} a violation of {guarantee or _or(source.violated)}")
     candidates = [
         Case(source.schedule, (seed,), generate_parameters(seed))
         for seed in range(min(SEEDS_MAX, predicate.runs_max // 2))
@@ -276,12 +280,12 @@ def _search_seeds(
         if _violates(case, source, guarantee, predicate):
             return case
         if number % 50 == 49:
-            log(f"{plural(number + 1, 'seed')} tried, and none fails")
+            log(f"tried {plural(number + 1, 'seed')}, no failure yet")
     return None
 
 
 def _or(violated: tuple[str, ...]) -> str:
-    return " or ".join(violated) or "a promise"
+    return " or ".join(violated) or "any guarantee"
 
 
 # ---- the search ------------------------------------------------------------------------------------------------------
@@ -302,7 +306,7 @@ def _run_search(
         case = msgspec.structs.replace(case, schedule=result.schedule)
     servers = case.schedule.servers + predicate.settings.observers
     recovery_s = recovery_phase_s(run_value(case.seeds[0], servers, predicate.bug, predicate.settings))
-    predicate.on_run = lambda: update(f"{size(search.best)}: nothing smaller yet")
+    predicate.on_run = lambda: update(f"{size(search.best)}: no smaller failing case yet")
     shorten_recovery = predicate.baseline is True
     search = Search(
         case,
@@ -315,11 +319,10 @@ def _run_search(
     try:
         search.run(passes.choose(shorten_recovery=shorten_recovery, recovery_s=recovery_s))
     except KeyboardInterrupt:
-        log("interrupted: saving the best case so far")
+        log("interrupted; saving the smallest case found so far")
         search.interrupted = True
         return search
     log(
-        f"{plural(predicate.runs, 'run'):>9}: "
-        + ("nothing smaller fails" if search.complete else "the budget is spent")
+        f"{plural(predicate.runs, 'run'):>9}: " + ("no smaller case fails" if search.complete else "the budget ran out")
     )
     return search

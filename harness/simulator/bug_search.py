@@ -40,7 +40,8 @@ class BugSearch(NamedTuple):
 
     @property
     def description(self) -> str:
-        return f"seed {self.seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
+        effort = f"{plural(self.runs, 'run')}, {self.took_s:.2f} s"
+        return f"seed {self.seed} with {self.servers} servers ({effort})"
 
 
 class BugSearchResults(NamedTuple):
@@ -59,13 +60,13 @@ class BugSearchResults(NamedTuple):
 
     @property
     def headline(self) -> str:
-        word, bugs_found = "Valid" if self.valid is True else "Unknown", len(self.searches) - len(self.missed)
+        word, bugs_found = "PASSED" if self.valid is True else "INCONCLUSIVE", len(self.searches) - len(self.missed)
         return f"{word}: found {bugs_found} of {plural(len(self.searches), 'planted bug')}."
 
     def rows(self, verbose: bool) -> list[Row]:
         """For a terminal.  Of the bugs that were found, it names only the slowest, unless it is `verbose`."""
         hits = sorted((search for search in self.searches if search.seed is not None), key=lambda hit: -hit.took_s)
-        lines = [f"{search.bug} breaks {search.guarantee}: {search.description}" for search in hits]
+        lines = [f"{search.bug} violates {search.guarantee}: {search.description}" for search in hits]
         return [
             ("Not found", [f"{search.bug}, in {plural(search.runs, 'run')}" for search in self.missed]),
             ("Found", lines) if verbose else ("Slowest", lines[:1]),

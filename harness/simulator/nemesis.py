@@ -115,7 +115,7 @@ class SimulatedNemesis:
         self._scheduler = NemesisScheduler(schedule)
         models = models_of(schedule)
         if problems := [f"{wrong.fault}: {wrong.message}" for wrong in schedule.unknown_hosts(world.hosts)]:
-            raise UsageError("\n".join(problems), remedy="Name one of these hosts, or a target such as leader.")
+            raise UsageError("\n".join(problems), remedy="Use one of these hosts, or a role such as leader.")
         self._events = events
         self._armed: dict[str, _ArmedFault] = {}
         check_events(schedule, events, "schedule")
@@ -228,7 +228,7 @@ class SimulatedNemesis:
     def _expire(self, armed: _ArmedFault) -> None:
         if self._armed.get(armed.arm.fault.id) is armed:
             del self._armed[armed.arm.fault.id]
-            error = f"the event did not come within {armed.when.within_s:g} s"
+            error = f"the event did not occur within {armed.when.within_s:g} s"
             self._report_trigger(armed.arm, {host: HostAnswer(False, {}, error) for host in armed.arm.hosts})
 
     def _report_trigger(self, arm: Arm, answers: dict[str, HostAnswer]) -> None:
@@ -281,9 +281,9 @@ def models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
         if not name:
             raise UsageError(
                 f"{fault.id}: {fault.type}{' on a single port' if 'port' in fault.params else ''} cannot be simulated",
-                remedy="Remove it from the schedule, or run on hosts.",
+                remedy="Remove this fault from the schedule, or use `onethrone run` instead.",
             )
         if name not in known:
-            raise DeclarationError(f"{fault.type}: there is no fault model {name!r}; there are: {', '.join(known)}")
+            raise DeclarationError(f"{fault.type}: unknown fault model {name!r}; choose from: {', '.join(known)}")
         needed[name] = known[name]
     return needed

@@ -134,7 +134,7 @@ def generate_schedule(
     """The schedule of a seed, of the seed's own kinds.  Raises ScheduleError."""
     for fault_type in parameters.fault_types:
         if fault_type in FAULT_TYPES and not FAULT_TYPES[fault_type].simulation:
-            raise ScheduleError(f"{fault_type} cannot be simulated; run it on hosts")
+            raise ScheduleError(f"{fault_type} faults cannot be simulated; use `onethrone run` instead")
     system, _ = _system(servers, "", settings)
     generator.check_fault_types(parameters.fault_types, BACKENDS)
     # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
@@ -303,7 +303,7 @@ class _Simulation:
         world.run_while(lambda: self.waiting, round(START_S * SECOND))
         if self.waiting:
             world.run(round(START_S * SECOND))
-            return f"the ensemble did not elect a leader within {START_S:g} s of its start"
+            return f"the cluster did not elect a leader within {START_S:g} s of starting"
         self.nemesis.begin()
         while (due := self.nemesis.due) is not None:
             world.run(due)

@@ -104,20 +104,22 @@ class RunInputs(msgspec.Struct, frozen=True):
         except OSError as error:
             raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
         except JSON_ERRORS as error:
-            raise UsageError(describe_json_error(error), where=str(file), remedy="Restore the run's file.") from None
+            raise UsageError(describe_json_error(error), where=str(file), remedy="Restore the original file.") from None
         for key, (low, high) in _BOUNDS.items():
             number = attrgetter(key)(inputs)
             if not low <= number <= high:
                 raise UsageError(
-                    f"from {low} to {high}, not {number}", where=f"{file}: {key}", remedy="Restore the run's file."
+                    f"must be between {low} and {high}, not {number}",
+                    where=f"{file}: {key}",
+                    remedy="Restore the original file.",
                 )
         branches = inputs.parameters.branches or ()
         times = [at for at, _ in branches]  # of two branches at one instant, the later one counts
         if times != sorted(times) or any(at < 0 or not 0 <= seed <= SEED_MAX for at, seed in branches):
             raise UsageError(
-                f"times rise from 0 on, and seeds go from 0 to {SEED_MAX}",
+                f"times must be ascending and not negative, and seeds must be between 0 and {SEED_MAX}",
                 where=f"{file}: parameters.branches",
-                remedy="Restore the run's file.",
+                remedy="Restore the original file.",
             )
         return inputs
 

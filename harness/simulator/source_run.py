@@ -57,10 +57,11 @@ class SourceRun(msgspec.Struct, frozen=True):
         differences = []
         if self.is_run and bug != self.bug:
             differences.append(
-                f"this run tested {_describe_server(self.bug)}; what follows is about {_describe_server(bug)}"
+                f"the original run tested {_describe_server(self.bug)}, "
+                f"but this simulation tests {_describe_server(bug)}"
             )
         if self.ignored:
-            differences.append(f"the simulator ignores {join_names([*self.ignored])} of this run's plan")
+            differences.append(f"the simulator ignores {join_names([*self.ignored])} in this run's plan")
         return differences
 
     def overridden(
@@ -88,7 +89,7 @@ class SourceRun(msgspec.Struct, frozen=True):
 
 
 def _describe_server(bug: str) -> str:
-    return {"": "the correct server", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
+    return {"": "the server without planted bugs", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
 
 
 def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
@@ -103,14 +104,16 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
     source = _read_folder(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(
-            f"{schedule.duration_s:g} s is longer than a simulated run may be",
+            f"{schedule.duration_s:g} s is too long for a simulated run",
             where=f"{file}: duration_s",
-            remedy=f"Give a schedule of at most {DURATION_MAX_S:.0f} s.",
+            remedy=f"Use a schedule of at most {DURATION_MAX_S:.0f} s.",
         )
     for mistake in schedule.missing_roles(schedule.servers, 0):
         message = f"{mistake.fault}: {mistake.message}"
         raise UsageError(
-            message, where=written_schedule.name_of(file), remedy="Run it on hosts, with `onethrone run --schedule`."
+            message,
+            where=written_schedule.name_of(file),
+            remedy="Run this schedule on hosts with `onethrone run --schedule`.",
         )
     check_events(schedule, EVENT_LINES, written_schedule.name_of(file))
     return msgspec.structs.replace(source, violated=violated_guarantees(file.with_name("results.json")) or ())
@@ -135,9 +138,9 @@ def _read_folder(folder: Path, schedule: Schedule) -> SourceRun:
 def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
     command = shlex.join(["onethrone", "run", "--schedule", str(folder), *options])
     return UsageError(
-        f"this run tested {system}, and the simulator runs only Onethrone's own server",
+        f"this run tested {system}, but the simulator supports only the built-in server",
         where=str(folder),
-        remedy=f"Repeat its faults on hosts with `{command}`. To try them on our own server instead, "
+        remedy=f"Rerun its faults on hosts with `{command}`. To try them on the built-in server instead, "
         "copy schedule.json to another folder.",
     )
 
@@ -156,7 +159,8 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
             )
     except UsageError as error:
         raise UsageError(
-            error.message, remedy="Restore the run's plan, or give a copy of its schedule.json alone."
+            error.message,
+            remedy="Restore the run's plan, or copy its schedule.json to another folder and pass that file.",
         ) from None
     if system != registry.DEFAULT:
         raise _not_simulated(path.parent, system)

@@ -134,7 +134,7 @@ def classify(run: SimulatedRun) -> tuple[Valid, str]:
     if run.verdict.valid_among_many is not True:
         return run.valid, run.verdict.summary
     if run.failures:
-        return "unknown", "every promise was kept, but a server failed by itself"
+        return "unknown", "no guarantee was violated, but a server crashed on its own"
     return True, ""
 
 
@@ -262,10 +262,10 @@ class Sweep:
                     tally.wall_s = time.monotonic() - started
                     self._watch(tally)
         except KeyboardInterrupt:
-            tally.problems.append("it was interrupted")
+            tally.problems.append("the simulation was interrupted")
             pool.abandon()
         except DaskClusterGone as error:
-            tally.problems.append(f"the cluster is gone: {error}")
+            tally.problems.append(f"the Dask cluster is unavailable: {error}")
         else:
             self._check_canary()  # a sweep that ended early is unknown anyway, and its canary may not have run
         finally:
@@ -278,7 +278,7 @@ class Sweep:
         if tally.runs and not self._spec.bug and not tally.canary_found:
             runs = plural(tally.canary_runs, "run")
             tally.problems.append(
-                f"the canary {CANARY!r}, a planted bug, was not found in {runs}: the harness is blind"
+                f"the self-test did not find the planted bug {CANARY!r} in {runs}, so real bugs may be missed too"
             )
 
     # ---- batches ---------------------------------------------------------------------------------------------------
@@ -342,7 +342,7 @@ class Sweep:
         if batch.deaths > 2 and middle:
             self._retries.extend(batch._replace(seeds=part) for part in (batch.seeds[:middle], batch.seeds[middle:]))
         elif batch.deaths > 2 + TRIES:
-            text = f"its worker died {TRIES} times"
+            text = f"the worker process for this seed died {TRIES} times"
             self.tally.add(batch, BatchResult((SeedResult(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), 0.0))
         else:
             self._retries.append(batch)
@@ -404,9 +404,9 @@ def _check(client: Any) -> int:
     try:
         threads = int(sum(client.nthreads().values()))
     except (OSError, RuntimeError, TimeoutError) as error:
-        raise DaskClusterGone(f"its scheduler does not answer: {error}") from None
+        raise DaskClusterGone(f"the scheduler is not responding: {error}") from None
     if not threads:
-        raise DaskClusterGone("it has no worker")
+        raise DaskClusterGone("it has no workers")
     return threads
 
 

@@ -201,7 +201,7 @@ class World(Topology):
         self.die(process, {"how": "exit", "code": 0, "reason": "signal 15"})
 
     def fail(self, process: SimulatedProcess, error: Exception) -> None:
-        self.failures.append(f"{process.host.name}: the core failed: {traceback.format_exc()}")
+        self.failures.append(f"{process.host.name}: the protocol code crashed: {traceback.format_exc()}")
         at = traceback.extract_tb(error.__traceback__)[-1]
         where = f"{Path(at.filename).name}:{at.lineno} ({at.name})"  # the same in any folder
         reason = f"the core failed: {type(error).__name__}: {error}, at {where}"

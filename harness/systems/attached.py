@@ -70,19 +70,20 @@ class RunningServer:
 
     Attributes:
         host: Its host.
-        label: How messages refer to it, such as "zookeeper.service".
-        pid: Its process id.
+        label: Its name in messages, such as "zookeeper.service".
+        pid: Its process ID.
         argv: Its command line.
-        listens: The TCP ports on which it or its descendants listen.
-        read: Returns the first megabyte of a file as the server sees it, relative to its working directory.  Raises
+        listens: The TCP ports that it or its descendants listen on.
+        read: Returns the first megabyte of a file as the server sees it, relative to its working directory. Raises
             `HostError`.
-        query: Sends a text to one of its ports, and returns the response, or "" if there is none.
-        log: The command that follows its log from now on, and never exits.
+        query: Sends a string to one of its ports, and returns the response, or "" if there is none.
+        log: A command that prints new lines of its log as they appear, and never exits.
         backlog: Returns the most recent lines of its log.
-        attach: How the host's injector finds and restarts it.
-        irreversible: Why we could not undo a fault, under the key "start" (we cannot restart it) or "network".
+        attach: How the host's injector finds and restarts the server.
+        irreversible: The reasons why some faults could not be undone. The key "start" means that the server cannot be
+            restarted, and "network" is for network faults.
         getenv: Returns the value of a variable in its environment, or "".
-        run: Runs a script on its host as root, and returns its output.  Raises `HostError`.  None in a dry run.
+        run: Runs a script on its host as root, and returns the output. Raises `HostError`. None in a dry run.
     """
 
     host: str
@@ -101,7 +102,7 @@ class RunningServer:
 
     @property
     def description(self) -> str:
-        """The subject of an error, such as "n1: etcd.service (process 38, /usr/bin/etcd)"."""
+        """Identifies the server in errors, as in "n1: etcd.service (process 38, /usr/bin/etcd)"."""
         return f"{self.host}: {self.label} (process {self.pid}, {self.argv[0][:60]})"
 
     def find_port(self, request: str, kind: type[Response], likely: int) -> tuple[int, Response] | None:
@@ -123,21 +124,21 @@ class RunningServer:
 
 @dataclass(frozen=True)
 class ConfiguredServers:
-    """An ensemble, as its servers' own configuration defines it.
+    """A cluster, as defined by its servers' own configuration.
 
     Attributes:
-        settings: An instance of the system's `Settings`, from which its bounds follow.
-        sids: The server ids, by host.
-        addresses: The name or address at which peers reach each server, by host.  Empty if none is configured.
-        observers: The hosts whose servers do not vote.
+        settings: An instance of the system's `Settings`. The deadlines are derived from it.
+        sids: The server IDs, by host.
+        addresses: The name or address that peers use for each server, by host. Empty if none is configured.
+        observers: The hosts of the non-voting servers.
         groups: With hierarchical quorums, the hosts in each group of voters.
-        weights: With hierarchical quorums, the weights that are not 1, by host.
-        states: The current state of each server that answered a query, by host.  With many leaders, its state in
-            each of its groups.
-        leader_groups: With many leaders, the groups that the run judges.
-        client_ports: Each server's port for clients, by host, if `settings` does not have it.
-        peer_ports: The TCP ports on which the servers reach each other, if `settings` does not have them all.
-        setting_names: By setting, its name in the servers' own configuration.  Messages use that name.
+        weights: With hierarchical quorums, the weight of each host whose weight is not 1.
+        states: The current state of each server that answered a query, by host. With many leaders, its state in each of
+            its groups.
+        leader_groups: With many leaders, the groups that the run checks.
+        client_ports: Each server's client port, by host, if it is not in `settings`.
+        peer_ports: The TCP ports that the servers use to talk to each other, if `settings` does not have them all.
+        setting_names: Maps each setting to its name in the servers' own configuration, for use in messages.
     """
 
     settings: Any
@@ -158,9 +159,9 @@ class SupportsAttach(Protocol):
     """A `System` that can be tested on servers that are already running (docs/hosts.md)."""
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """Work out the ensemble from the servers' own configuration.  Never write to a host.
+        """Reads the cluster's members and settings from the servers' own configuration. It must not write to a host.
 
-        The harness calls this on a system with the plan's settings, and then creates another from the result.
+        The harness calls this on a system with the plan's settings, and then creates a new system from the result.
 
         Args:
             servers: The running servers, by host.
@@ -204,7 +205,7 @@ class AttachedSystem:
     def profile(self) -> Profile:
         """It has no clients, and lists only the ports on which the servers reach each other."""
         profile = self._system.profile()
-        reason = "a server that is attached does not report enough for it"
+        reason = "attached servers do not log enough data to check it"
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         return dataclasses.replace(
             profile,

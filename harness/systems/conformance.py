@@ -30,7 +30,7 @@ from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.grudges import SHAPES
 
 _METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
-_REMEDY = "docs/plug-ins.md describes the class that a system needs."
+_REMEDY = "See docs/plug-ins.md for what a plug-in class must implement."
 _NOUNS: dict[Any, str] = {
     Callable: "a class or a function",
     Collection: "a list",
@@ -72,15 +72,17 @@ def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iter
     for number, limit in enumerate(limits or (), 1):
         at = f"{table}{'.' if table else ''}known_limits {number}"
         if limit.type not in FAULT_TYPES:
-            yield Problem(at, "type", f"there is no kind of fault {limit.type!r}{fault_type_hint(limit.type)}")
+            yield Problem(at, "type", f"unknown fault type {limit.type!r}{fault_type_hint(limit.type)}")
         elif not _leaves_gray(FAULT_TYPES[limit.type]):
-            yield Problem(at, "type", f"{limit.type} leaves nothing gray, so no limit can cover it")
+            yield Problem(at, "type", f"{limit.type} is not a gray failure, so it cannot be a known limit")
         elif FAULT_TYPES[limit.type].shaped and limit.shape not in SHAPES:
-            yield Problem(at, "shape", f"needs the shape of the {limit.type}: {', '.join(SHAPES)}")
+            yield Problem(at, "shape", f"must be the shape of the {limit.type} fault, one of: {', '.join(SHAPES)}")
         elif limit.shape and not FAULT_TYPES[limit.type].shaped:
-            yield Problem(at, "shape", f"{limit.type} has no shape; leave it out")
+            yield Problem(at, "shape", f"{limit.type} faults have no shape; remove this key")
         if limit.role is None:
-            yield Problem(at, "role", 'is missing: "leader" or "follower", whichever the fault hits')
+            yield Problem(
+                at, "role", 'is missing; set it to "leader" or "follower", the role of the server that the fault hits'
+            )
 
 
 def check_class(name: str, plug_in: type) -> None:
@@ -88,11 +90,13 @@ def check_class(name: str, plug_in: type) -> None:
     problems = [problem for method in _METHODS if (problem := _method_problem(plug_in, method))]
     settings = getattr(plug_in, "Settings", None)
     if not (isinstance(settings, type) and issubclass(settings, SystemSettings)):
-        problems.append("its attribute Settings has to be SystemSettings, or a subclass of it")
+        problems.append("its attribute Settings must be SystemSettings or a subclass of it")
     elif required := settings.__struct_fields__[: len(settings.__struct_fields__) - len(settings.__struct_defaults__)]:
-        problems.append(f"its setting {required[0]} needs a default")
+        problems.append(f"its setting {required[0]} needs a default value")
     if problems:
-        raise UsageError("\n".join(f"{name!r} is not a system: {problem}" for problem in problems), remedy=_REMEDY)
+        raise UsageError(
+            "\n".join(f"{name!r} is not a valid system plug-in: {problem}" for problem in problems), remedy=_REMEDY
+        )
 
 
 def _method_problem(plug_in: type, method: str) -> str:
@@ -103,7 +107,7 @@ def _method_problem(plug_in: type, method: str) -> str:
     try:
         inspect.signature(function).bind(*parameters)
     except TypeError:
-        return f"its method {method} has to be {wanted}"
+        return f"its method {method} must have the signature {wanted}"
     return ""
 
 
@@ -120,7 +124,7 @@ def check_servers(system: System, hosts: Sequence[str]) -> None:
         with user_code(f"creating the log parser of {name}", type(system).__module__):
             parser = server.parser()
         if not (isinstance(getattr(parser, "path", None), str) and callable(getattr(parser, "parse", None))):
-            message = f"the log parser of {name} needs an attribute path and a method parse(self, line)"
+            message = f"the log parser of {name} must have a `path` attribute and a method parse(self, line)"
             raise UsageError(message, remedy=_REMEDY)
 
 
@@ -129,7 +133,7 @@ def _check_result(system: System, call: str, method: Callable[[], Value], kind: 
     with user_code(what, type(system).__module__):
         value = method()
     if not isinstance(value, kind):
-        raise UsageError(f"{what} has to return a {kind.__name__}, not {_type_name(value)}", remedy=_REMEDY)
+        raise UsageError(f"{what} must return a {kind.__name__}, not {_type_name(value)}", remedy=_REMEDY)
     if problems := [f"{what}: {problem}" for problem in _field_problems(value)]:
         raise UsageError("\n".join(problems), remedy=_REMEDY)
     return value
@@ -143,7 +147,7 @@ def _field_problems(value: Any) -> Iterator[str]:
         kinds = [typing.get_origin(choice) or choice for choice in choices]
         if not any(_has_type(content, kind) for kind in kinds):
             wanted = " or ".join(_NOUNS.get(kind) or f"of type {kind.__name__}" for kind in kinds)
-            yield f"{type(value).__name__}.{field.name} has to be {wanted}, not {_type_name(content)}"
+            yield f"{type(value).__name__}.{field.name} must be {wanted}, not {_type_name(content)}"
         elif type(content) is hint and dataclasses.is_dataclass(content):
             yield from _field_problems(content)
 

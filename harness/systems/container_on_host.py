@@ -190,7 +190,7 @@ def signal_number(name: str) -> int:
     try:
         return (int(base) if base.isdecimal() else signal.Signals[f"SIG{base}"]) + int(offset or 0)
     except (KeyError, ValueError):
-        raise NotStarted(f"there is no stop signal {name}", NOT_EXECUTABLE) from None
+        raise NotStarted(f"unknown stop signal {name}", NOT_EXECUTABLE) from None
 
 
 # ---- what to run -----------------------------------------------------------------------------------------------------
@@ -500,7 +500,7 @@ class Launcher:
                 self._report()
                 return
             time.sleep(0.01)
-        raise NotStarted("it is running already; `start` can run only one of the image's programs at a time")
+        raise NotStarted("the container is already running; `start` can run only one of the image's programs at a time")
 
     def _relay_output(self) -> int:
         """Rule 3.  Returns the process that copies the output to our own, or 0."""
@@ -552,7 +552,7 @@ class Launcher:
         """The `config.json` of the OCI runtime specification."""
         setup, arguments = self._setup, self._setup.arguments(argv)
         if not arguments:
-            raise NotStarted("the image has no command of its own, and none is given", NOT_FOUND)
+            raise NotStarted("the image has no default command, and no command was given", NOT_FOUND)
         config = setup.config
         user, home = account(self._root, config["user"] or setup.image.get("User") or "", config["group_add"])
         environment = {"HOME": home, **setup.environment, **added_variables()}
@@ -761,7 +761,7 @@ class Flood:
             if count <= REPEATS_MAX:
                 kept.append(line + b"\n")
             if count == REPEATS_MAX:
-                kept.append(b"(Onethrone leaves out lines like the last one for up to %d s)\n" % REPEATS_PERIOD_S)
+                kept.append(b"(Onethrone suppresses repeats of the previous line for up to %d s)\n" % REPEATS_PERIOD_S)
         if not chunk or len(self._partial) > CHUNK_BYTES:
             kept.append(self._partial)
             self._partial = b""

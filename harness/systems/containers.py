@@ -75,7 +75,7 @@ class HealthCheck:
     """A command that runs in a container, and exits with 0 once the container is healthy.
 
     Attributes:
-        test: The program and its arguments.  Empty to turn off the image's own check.
+        test: The program and its arguments.  An empty list disables the image's own health check.
         interval_s: Seconds between two checks.
         timeout_s: Maximum seconds for one check.
         retries: The number of failures in a row after which the container is unhealthy.

@@ -89,7 +89,7 @@ def is_unanswered_poll(line: str) -> bool:
 def describe_own_line(line: str) -> str:
     """A line of `server.log` in plain words if it says that the server is ready; any other line as it is."""
     is_ready = line == PREFIX + json.dumps({"ready": True})
-    return "(the server is ready, so its earlier lines count from here on)" if is_ready else line
+    return "(the server is ready, so the state from its earlier lines now takes effect)" if is_ready else line
 
 
 def stored_output(line: str) -> str | None:
@@ -121,7 +121,9 @@ def _fields(value: object, path: str, depth: int) -> Iterator[tuple[str, object]
 def poll_lines(parser: LogParser, answer: str) -> list[str]:
     """The lines of `server.log` for a server that keeps giving this answer.  Raises UsageError."""
     if not (isinstance(parser, PatternLogParser) and parser.poll):
-        raise UsageError("this system has no patterns for a poll", where="--poll", remedy="Give a log with --log.")
+        raise UsageError(
+            "this system has no [poll] patterns", where="--poll", remedy="Pass a log file with --log instead."
+        )
     return [PREFIX + json.dumps({"answer": answer, "at_s": 0, "took_s": 0})] * 2  # a leader counts the second time
 
 

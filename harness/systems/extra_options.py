@@ -17,10 +17,10 @@ from fnmatch import fnmatchcase
 Reserved = Mapping[str, str]
 """Why users may not set an option, by its name.  In a name, `*` matches anything."""
 
-SET_BY_RUN = "a run sets this itself; leave it out"
-LOG_IS_PARSED = "a run must be able to parse the log; leave it out"
-NOT_IN_DEADLINES = "the bounds of the promises do not account for it; leave it out"
-PLAIN_CLIENTS = "the clients of a run use neither TLS nor your credentials; leave it out"
+SET_BY_RUN = "Onethrone sets this option itself; remove it"
+LOG_IS_PARSED = "it could change the log, which Onethrone has to parse; remove it"
+NOT_IN_DEADLINES = "the deadlines do not account for this option; remove it"
+PLAIN_CLIENTS = "Onethrone's clients do not use TLS or your credentials; remove it"
 
 
 def use(setting: str) -> str:
@@ -39,9 +39,9 @@ def flag_problems(flags: str, reserved: Reserved) -> list[str]:
     try:
         words = shlex.split(flags)
     except ValueError:
-        return ["flags: a quotation mark is not closed, or a backslash ends the text"]
+        return ["flags: has an unclosed quotation mark, or ends with a backslash"]
     if "\0" in flags:
-        return ["flags: a command line cannot hold a null character"]
+        return ["flags: cannot contain a null character"]
     names = (word.lstrip("-").partition("=")[0] for word in words if word.startswith("-"))
     return option_problems("flags", names, reserved)
 

@@ -120,7 +120,7 @@ def _numbers(version: str) -> tuple[int, ...]:
 FINDINGS = (
     Finding(
         "zookeeper",
-        "A follower with a stale zxid wins, and values are lost",
+        "A follower with a stale zxid is elected, and writes are lost",
         signatures.stale_follower_wins,
         not_seen_from="3.9.3",
     ),
@@ -149,7 +149,7 @@ FINDINGS = (
     ),
     Finding(
         "pysyncobj",
-        "A library forgets its term, and loses acknowledged values",
+        "pysyncobj forgets its term on restart, and loses acknowledged writes",
         signatures.forgets_term_at_restart,
         ("0.3.16",),
     ),
@@ -160,16 +160,16 @@ FINDINGS = (
         ("0.3.8",),
         "https://github.com/bakwc/PySyncObj/pull/131",
     ),
-    Finding("pysyncobj", "A cut-off leader removes its followers, and commits alone", signatures.removes_two_at_once),
+    Finding("pysyncobj", "An isolated leader removes its followers, and commits alone", signatures.removes_two_at_once),
     Finding(
         "nomad",
-        "A Nomad leader refuses all writes after an interrupted handover",
+        "A Nomad leader refuses all writes after an interrupted leadership transfer",
         signatures.leads_after_stuck_handover,
         url="https://github.com/hashicorp/raft/issues/696",
     ),
     Finding(
         "kubernetes",
-        "A refused request ends the election, but not the work",
+        "The leader keeps working after its lease renewal is refused",
         signatures.works_on_after_refusal,
         ("36.0.3",),
         "https://github.com/kubernetes-client/python/issues/1914",
@@ -199,7 +199,7 @@ FINDINGS = (
     ),
     Finding(
         "kubernetes-asyncio",
-        "kubernetes_asyncio also waits past its renew deadline",
+        "kubernetes_asyncio waits past its renew deadline",
         signatures.waits_for_answer_past_deadline,
         store="kubernetes",
     ),
@@ -212,7 +212,7 @@ FINDINGS = (
     ),
     Finding(
         "etcd-server",
-        "An etcd leader whose sync hangs revokes every lease",
+        "An etcd leader whose fsync hangs revokes every lease",
         signatures.overlaps_after_revocation,
         ("3.4.31", "3.5.13"),
         "https://github.com/etcd-io/etcd/issues/15247",

@@ -47,18 +47,18 @@ from onethrone.harness.systems.reports import LogParser, ReportedError, StateRep
 from onethrone.harness.workloads.interface import Application, Clients, Connect
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
-"""The type of a port number in `SystemSettings`.  A plan with a value outside 1 to 65535 is rejected."""
+"""The type for a port number in `SystemSettings`. A plan with a value outside 1 to 65535 is rejected."""
 
 
 class SystemSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The base class of a system's settings.  Every field needs a default.
+    """The base class for a system's settings. Every field needs a default.
 
-    The fields are the keys of `[system.NAME]` in a plan.  A field whose name ends in `_s` is in seconds, and also
-    accepts "10m".  For the range of a single field, use `msgspec.Meta`.
+    The fields are the keys of the `[system.NAME]` table in a plan. A field whose name ends in `_s` is in seconds, and
+    also accepts a duration such as "10m". To limit the range of a single field, use `msgspec.Meta`.
     """
 
     def problems(self) -> Sequence[str]:
-        """Check the fields together.  Override this if they can contradict each other.
+        """Validates the settings as a whole. Override this if fields can contradict each other.
 
         Returns:
             One sentence for each problem, starting with the name of the key.  Empty if the settings are valid.
@@ -68,15 +68,15 @@ class SystemSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True)
 class Node:
-    """Where one server runs.
+    """The location of one server.
 
     Attributes:
-        host: The name of its host, such as `n1`.  A host runs one server, so this also names the server.
-        sid: Its server id in the history, counting from 1.
-        address: The address at which its peers reach it.  Empty before hosts exist.  After a `new-address` fault, the
-            host puts the new one in its place in the server's own command and files.
-        directory: The absolute path of its working directory on the host.  Empty before hosts exist.
-        name: Its DNS name, such as `n1.lab.internal`.  Empty on hosts that have no resolver of ours: only a lab's do.
+        host: The name of its host, such as `n1`. Each host runs one server, so this is also the server's name.
+        sid: Its server ID in the history, starting at 1.
+        address: The IP address that its peers connect to. Empty until the hosts exist. After a `new-address` fault, the
+            host substitutes the new address in the server's command and files.
+        directory: The absolute path of its working directory on the host. Empty until the hosts exist.
+        name: Its DNS name, such as `n1.lab.internal`. Only lab hosts have one; on other hosts it is empty.
     """
 
     host: str
@@ -87,17 +87,17 @@ class Node:
 
     @property
     def peer_name(self) -> str:
-        """What peers should write before `:PORT`: the name if there is one, or else `peer_address`."""
+        """The host part of `HOST:PORT` for peers: the DNS name if there is one, and `peer_address` otherwise."""
         return self.name or self.peer_address
 
     @property
     def peer_address(self) -> str:
-        """The address as it is written before `:PORT`, with IPv6 in brackets.  The host's name before hosts exist."""
+        """The address for use in `HOST:PORT`, with IPv6 in brackets. Until the hosts exist, the host's name."""
         return f"[{self.address}]" if ":" in self.address else self.address or self.host
 
     @property
     def client_address(self) -> str:
-        """The loopback address for clients.  Servers that share a machine's ports each have their own."""
+        """The loopback address for clients. Servers that share a machine each have a different one."""
         return self.address if self.address.startswith("127.") else "127.0.0.1"
 
 
@@ -106,21 +106,21 @@ class Ensemble:
     """The servers of one run.
 
     Attributes:
-        nodes: The servers by host, in the order of their sids.
-        observers: The hosts whose servers do not vote.
+        nodes: The servers by host, ordered by server ID.
+        observers: The hosts of the non-voting servers.
         groups: With hierarchical quorums, the hosts in each group of voters.
-        weights: With hierarchical quorums, the weights that are not 1, by host.
-        bug: The name of a planted bug, which tests the harness itself.  Empty for the correct server.
-        found_names: The names that servers have given themselves at run time, by host.  Log parsers fill it in.
-        is_store: Whether candidates on other hosts keep a lease in it.  Its servers must then accept clients at
-            `Node.address`, too.
-        owners: For each address that a `new-address` fault has given out so far, its host.  See `host_at`.
-        spares: The hosts of `nodes` that are no members at the start.  Only a system with `ServerSpec.membership` gets
-            any.  See `initial_nodes`.
-        joined: For each host whose server joins or has joined during the run, the members once it has.  The harness
-            fills it in before it asks for that server's `ServerSpec` again.
-        changes_members: Whether the run may change the members.  Some systems need a setting for that.
-        start_timeout_s: How long the user allows each server to start; 0 if the user has not said.
+        weights: With hierarchical quorums, the weight of each host whose weight is not 1.
+        bug: The name of a planted bug, which is used to test Onethrone itself. Empty for a server without one.
+        found_names: The names that servers have reported for themselves at run time, by host. Log parsers fill it in.
+        is_store: Whether the cluster is the lock service for candidates on other hosts. If so, its servers must also
+            accept client connections on `Node.address`.
+        owners: Maps each address that a `new-address` fault has assigned so far to its host. See `host_at`.
+        spares: The hosts in `nodes` that are not members when the run starts. Only a system with
+            `ServerSpec.membership` gets spare hosts. See `initial_nodes`.
+        joined: For each host whose server joins during the run, the membership after it has joined. The harness fills
+            this in before it requests that server's `ServerSpec` again.
+        changes_members: Whether the run may make membership changes. Some systems need a setting to allow them.
+        start_timeout_s: The start timeout that the user has set for each server, or 0 if there is none.
     """
 
     nodes: Mapping[str, Node]
@@ -138,30 +138,31 @@ class Ensemble:
 
     @property
     def initial_nodes(self) -> dict[str, Node]:
-        """The members at the start, by host: `nodes` without the spares."""
+        """The members at the start of the run, by host: `nodes` without the spares."""
         return {host: node for host, node in self.nodes.items() if host not in self.spares}
 
     def members_for(self, host: str) -> dict[str, Node]:
-        """List the members that belong in a server's configuration.
+        """Lists the members that belong in a server's configuration.
 
         Args:
-            host: A host of the ensemble.
+            host: A host of the cluster.
 
         Returns:
-            By host, the members that its server joins, or else those at the start.  It is always one of them.
+            The nodes by host, always including `host`. For a server that joins later, this is the membership after it
+            has joined. For any other server, it is the initial membership.
         """
         joined = self.joined.get(host)
         hosts = {host, *(joined.voters + joined.learners if joined else self.initial_nodes)}
         return {other: node for other, node in self.nodes.items() if other in hosts}
 
     def host_at(self, address: str) -> str | None:
-        """Find the host of an address in a log.  Call it for each line, since hosts may move.
+        """Finds the host for an IP address in a log. Do not cache the result, because addresses can change.
 
         Args:
             address: An IP address.
 
         Returns:
-            The host that has it now, or else had it last.  None if it is not one of this ensemble's.
+            The host that has the address now, or that had it last. None if the address is not in this cluster.
         """
         host = self.owners.get(address) or next((n.host for n in self.nodes.values() if n.address == address), None)
         return host if host in self.nodes else None
@@ -186,18 +187,19 @@ class Ensemble:
 
 @dataclass(frozen=True)
 class GuaranteeSpec:
-    """What a system claims about one promise.  A promise that a profile does not mention is claimed to hold always.
+    """Declares how one guarantee applies to a system.
 
-    The exceptions are opt-in promises such as `linearizable-reads`, which are judged only if the profile claims them.
+    A guarantee that the profile does not mention is enforced at all times. The exceptions are opt-in guarantees such as
+    `linearizable-reads`, which are enforced only if the profile lists them.
 
     Attributes:
-        guarantee: The name of the promise, such as `unique-leader` (docs/history.md).
-        kind: `always` if it must always hold, `within` if it must hold within `deadline_s`, or `reported` if it is only
-            measured and shown.
-        deadline_s: The bound in seconds.  `convergence` and `stepping-down` need one even if they are only reported,
-            because it sets the length of the recovery phases at the end of a run.
-        formula: How the bound follows from the settings, for people to read.
-        why: Why the promise is only reported.
+        guarantee: The name of the guarantee, such as `unique-leader` (see docs/checking.md).
+        kind: `always` if it must always hold, `within` if it must hold within `deadline_s`, or `reported` if it is
+            measured and shown but not enforced.
+        deadline_s: The deadline in seconds. `convergence` and `stepping-down` need one even if they are not enforced,
+            because it determines the length of the recovery phases at the end of a run.
+        formula: A human-readable explanation of how the deadline is derived from the settings.
+        why: The reason why the guarantee is not enforced.
     """
 
     guarantee: str
@@ -212,12 +214,12 @@ class GuaranteeSpec:
 
 @dataclass(frozen=True)
 class ServerPort:
-    """A port on which every server listens.
+    """A port that every server listens on.
 
     Attributes:
         number: The port number.
         protocol: `tcp` or `udp`.
-        peers: True if other servers connect to it.  False if only clients do, which arrive through SSH.
+        peers: True if other servers connect to the port. False if only clients do; their connections go through SSH.
     """
 
     number: int
@@ -228,11 +230,11 @@ class ServerPort:
 RUN_S = 120.0
 """Default length of a run, in seconds."""
 BOOT_DEADLINE_S = 15.0
-"""Default bound, in seconds, on the time from a server's start to its first `StateReport`."""
+"""The default boot deadline: seconds from a server's start to its first `StateReport`."""
 
 
 UNCACHED = LookupTimes(cache_s=0, negative_cache_s=0)
-"""The lookups of glibc and of Go's package `net`.  Neither remembers an answer."""
+"""The DNS behavior of glibc and of Go's `net` package, neither of which caches answers."""
 
 
 def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
@@ -248,14 +250,14 @@ def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
 
 
 def run_length_s(guarantees: Iterable[GuaranteeSpec], detect_s: float) -> float:
-    """Suggest a value for `Timing.run_s`, for a system whose bounds depend on its settings.
+    """Suggests a value for `Timing.run_s`, for a system whose deadlines depend on its settings.
 
     Args:
-        guarantees: The system's claims.  Each of a run's two recovery phases may take a third longer than their bounds.
-        detect_s: See `Timing.detect_s`.  The faults get twelve times as long.
+        guarantees: The system's guarantees. Each of the two recovery phases gets 4/3 of the longest deadline.
+        detect_s: See `Timing.detect_s`. The fault phase gets twelve times this long.
 
     Returns:
-        Seconds, rounded up to half a minute, and at least `RUN_S`.
+        The run length in seconds, rounded up to a multiple of 30, and at least `RUN_S`.
     """
     recovery_s = max((spec.deadline_s for spec in guarantees), default=0.0) * 4 / 3
     return max(RUN_S, 30.0 * math.ceil((2 * recovery_s + 12 * detect_s) / 30))
@@ -263,26 +265,26 @@ def run_length_s(guarantees: Iterable[GuaranteeSpec], detect_s: float) -> float:
 
 @dataclass(frozen=True, kw_only=True)
 class Timing:
-    """How long a system takes, in seconds.  The lengths of faults and of runs follow from this.
+    """A system's timing, in seconds. The durations of faults and of runs are derived from it.
 
     Attributes:
-        detect_s: Until the whole ensemble has noticed that its leader is gone.  Faults that are meant to force an
+        detect_s: The time until all servers have detected that the leader has failed. Faults that are meant to force an
             election last longer than this.
-        detection_s: The shortest silence that can trip the failure detector.  Defaults to half of `detect_s`, since
-            Raft draws its timeouts between one and two times a setting.
-        typical_boot_s: How long a server typically takes to start, if that is long.  A time limit has to leave room
-            for that after a burst.
-        boot_deadline_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer
-            in reach.  A run in which a server takes longer is not valid.
-        availability_s: How long a healthy majority may refuse writes by design, if that can exceed the bound of
-            `convergence`.
-        restart_s: From a cold start of all servers until clients can write.  A test's rolling restart leaves
-            time for that.
-        run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
-        lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
-            grow by that.  The default suits any common runtime.  glibc and Go remember nothing.
-        snapshot_writes: How many writes a follower must miss before it needs its leader's snapshot, at these settings.
-            0 if that is unknown.
+        detection_s: The shortest loss of contact that can trip the failure detector. The default is half of `detect_s`,
+            because Raft randomizes its election timeout between one and two times the configured value.
+        typical_boot_s: How long a server typically takes to start, if that is long. A run's time limit must leave room
+            for it after a burst.
+        boot_deadline_s: The maximum time from a server's start to its first `StateReport`, even on a busy host that
+            cannot reach any peer. A run in which a server takes longer does not pass.
+        availability_s: How long a healthy majority may refuse writes by design, if that can be longer than the failover
+            deadline.
+        restart_s: The time from a cold start of all servers until clients can write. A rolling restart in a test allows
+            this much time.
+        run_s: The length of a run without a time limit. Slow elections need longer runs; see `run_length_s`.
+        lookups: The servers' DNS timeout, and how long they cache DNS answers. Deadlines are extended by these times
+            after a DNS fault. The default fits any common runtime. glibc and Go do not cache answers.
+        snapshot_writes: How many writes a follower must miss, with these settings, before it needs a snapshot from the
+            leader. 0 if unknown.
     """
 
     detect_s: float
@@ -304,26 +306,26 @@ class Timing:
 @synonyms.with_terms
 @dataclass(frozen=True, kw_only=True)
 class Features:
-    """How a system differs from one in which a majority of equal voters keeps one leader.
+    """How a system differs from the standard case, in which a majority of equal voters elects a single leader.
 
     Attributes:
-        observers: Whether a server may take part without a vote.
-        groups: Whether quorums may be hierarchical.
-        many_leaders: Whether it elects a leader for each of many groups.  The log parser announces each group with
-            `GroupCreated`.
-        groups_prepared: Whether it has no group, and so no leader, until `ServerSpec.prepare` has created one.
-        one_group: With many leaders, the settings that leave one group for clients, such as `{"streams": 1}`.
-            `failover` uses them, because it needs a fault to affect every write.
-        must_recover: Whether it should have a leader in full recovery even if it does not claim `convergence`.  A run
-            is otherwise unknown.
-        strict_epochs: Whether it claims that a leader that has stepped down never resumes its epoch, as ZooKeeper does.
-        durable_epochs: Whether a leader stores its role, and so may resume its epoch after a restart.
-        survives_power_cut: Whether it claims to keep its promises when its servers lose all that they have not synced.
-            Seeds then draw `power-cut` without being asked.
-        protocol: The name of its wire protocol.  Systems with the same protocol, ports and settings can share an
-            ensemble.  Empty if it can only be tested alone.
+        observers: Whether the system supports non-voting members.
+        groups: Whether the system supports hierarchical quorums.
+        many_leaders: Whether the system has many groups, each with its own leader. The log parser must announce each
+            group with `GroupCreated`.
+        groups_prepared: Whether there is no group, and therefore no leader, until `ServerSpec.prepare` has created one.
+        one_group: With many leaders, the settings that make all clients use a single group, such as `{"streams": 1}`.
+            `onethrone failover` applies them, because it needs a fault to affect every write.
+        must_recover: Whether the cluster must have a leader in the full recovery phase even if `convergence` is not
+            enforced. If it has none, the run is inconclusive.
+        strict_epochs: Whether a leader that has stepped down never resumes the same epoch, as in ZooKeeper.
+        durable_epochs: Whether a leader persists its role, so that it may resume its epoch after a restart.
+        survives_power_cut: Whether the guarantees still hold when servers lose all unsynced data. If so, random
+            schedules include `power-cut` by default.
+        protocol: The name of the wire protocol. Systems with the same protocol, ports and settings can run in the same
+            cluster. Empty if the system cannot be mixed with others.
         bugs: The names of the bugs that can be planted.
-        simulated: Whether the simulator runs this system's protocol core.
+        simulated: Whether the simulator can run this system's protocol core.
     """
 
     observers: bool = False
@@ -342,19 +344,20 @@ class Features:
 
 @dataclass(frozen=True)
 class ClientSpec:
-    """How clients write and read values.  The promises `durability` and `linearizable-reads` rest on that.
+    """How clients write and read values. The guarantees `durability` and `linearizable-reads` need clients.
 
     Attributes:
         sessions: Opens a session with a server.
-        read_mode: What the system calls the way in which they read, such as "serializable".  Reports show it.
-        leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the leader's
-            final read is enough for `durability`.
-        committed_reads: Whether a read returns only committed values, stale or not.  A value that a client has read
-            then has to last, as an acknowledged one does.  Otherwise its loss only breaks `linearizable-reads`.
-        lightweight: Whether an operation costs the machine little, as one request on an open connection does.  By
-            default such clients write 20 times a second, and read 15 times on each server.  Others do 10 operations.
-        application: One more client, which finds the primary as an application would.
-        without: The hosts whose servers hold no data, such as arbiters.  They get no clients.
+        read_mode: The system's own name for the consistency level of the reads, such as "serializable". Reports show
+            it.
+        leader_reads: Whether followers may reject `read_all` with `OperationFailed`. If they all do, the leader's final
+            read is enough to check `durability`.
+        committed_reads: Whether reads return only committed (though possibly stale) values. If so, every value that was
+            read must be as durable as an acknowledged write. If not, losing it only violates `linearizable-reads`.
+        lightweight: Whether operations are cheap, like one request on an open connection. By default, lightweight
+            clients do 20 writes a second, and 15 reads a second on each server. Other clients do 10 operations.
+        application: An extra client that finds the primary the way an application would.
+        without: The hosts of servers that hold no data, such as arbiters. No clients connect to them.
     """
 
     sessions: Clients
@@ -369,13 +372,13 @@ class ClientSpec:
 
 @dataclass(frozen=True, kw_only=True)
 class CandidateTraits:
-    """What the candidates for a lease have in common.
+    """Properties that all candidates for a lease share.
 
     Attributes:
-        first_work_s: Maximum seconds from the start of the candidates to the first act.
-        prints_act_lines: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
-        libraries: The candidates' programs and packages, each with its release or "".
-        usual_hosts: The number of hosts for the store and the candidates, if the user names none.
+        first_work_s: The maximum time in seconds from the start of the candidates until one works as leader.
+        prints_act_lines: Whether they print `ACT` lines. If not, a pattern or a probe detects who works as leader.
+        libraries: The candidates' programs and packages, each with its version, or "" if that is unknown.
+        usual_hosts: The default number of hosts for the lock service and the candidates together.
     """
 
     first_work_s: float = 0.0
@@ -386,39 +389,40 @@ class CandidateTraits:
 
 @dataclass(frozen=True)
 class Profile:
-    """What a system promises, and what else holds for all its servers.  It depends on the ensemble and the settings.
+    """Describes a system as a whole, including its guarantees. It may depend on the cluster and the settings.
 
     Attributes:
-        name: One word.  Runs are named after it.
-        guarantees: The promises that have a bound or that the system does not make, and `linearizable-reads` if it
-            does.
-        timing: How long it takes to notice a failure, and to start.
-        title: The name that reports show, such as "Apache ZooKeeper".  Defaults to `name`.
-        words: Its own words, which reports use: `RAFT`, or for example `Vocabulary.of(leader="primary")`.
-        features: What is unusual about its elections.
-        known_limits: The gray faults under which it is known to lose its leader, or to stop serving.
+        name: A single word. Runs are named after it.
+        guarantees: The guarantees that differ from the default: those with a deadline, those that are not enforced, and
+            opt-in guarantees such as `linearizable-reads`.
+        timing: How long the system takes to detect a failure and to start.
+        title: The display name in reports, such as "Apache ZooKeeper". Defaults to `name`.
+        words: The system's own terminology for reports: `RAFT`, or for example `Vocabulary.of(leader="primary")`.
+        features: What is unusual about the system's elections.
+        known_limits: The gray failures under which the system is known to lose its leader or to stop serving.
         settings: Settings to record in the `run` op.
-        ports: Before a run, the harness checks that they are free on every host, and that peers can reach them.
-        clients: How to write and read values.  With None there is no workload, and `durability` is not judged.
-        client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
-        complete_reports: Whether a server reports every change of its state.  Logs and polls do not, so their silence
-            is not evidence.
-        binding_reports: Whether a server has stored or sent each vote and `accepted_epoch` that is reported.  If a line
-            may precede both, a restarted server is held only to what another server witnessed.
-        reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
-            "the level of the log".
-        systems: What runs on each host, if that differs: the title of its system, or its Compose service.
-        fixed_hosts: The number of hosts that it needs, if no other number will do.
-        provisional: Whether the members and the claims are a guess, which a first boot will replace.
-        assumptions: What was assumed about the system, one sentence each.  A run shows them first.
-        lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
-        replication: How a primary is replaced, if a store or Sentinels decide that.  None if the servers vote.
-        limits: With `replication`, what its claims tolerate: `lost_writes`, `lost_writes_s` and `two_primaries_s`.
-        candidates: By the host of each candidate, the hosts of the store whose addresses it has.
-        candidate_traits: What else the harness has to know about them.
-        services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
-            than the plan names.  It is in no `Ensemble`, and no promise covers it.  A fault hits it by its name,
-            or as one of the deciders.
+        ports: The servers' ports. Before a run, the harness checks that they are free on every host, and that peers can
+            reach them.
+        clients: How to write and read values. With None, there is no workload and `durability` is not checked.
+        client_port: The port for client endpoints. Default: the first TCP port in `ports` that peers do not use.
+        complete_reports: Whether servers report every state change. Logs and polls can miss changes, so a missing
+            report proves nothing there.
+        binding_reports: Whether every reported vote and `accepted_epoch` has already been persisted or sent. If a
+            server may log them earlier, then after a restart it is held only to what another server has confirmed.
+        reports_from: What the user should check if reports are missing or contradictory, as a noun phrase such as
+            "the log level".
+        systems: What runs on each host, if the hosts differ: the title of its system, or its Compose service.
+        fixed_hosts: The exact number of hosts that the system needs, or 0 if the number may vary.
+        provisional: Whether the members and guarantees are only a guess, to be replaced after a first boot.
+        assumptions: What was assumed about the system, one sentence each. A run prints them when it starts.
+        lease: The lease that the `candidates` compete for. None if the servers elect a leader among themselves.
+        replication: How the primary is replaced, if a DCS or Sentinels coordinate failover. None if the servers vote.
+        limits: With `replication`, what the guarantees tolerate: `lost_writes`, `lost_writes_s` and `two_primaries_s`.
+        candidates: For each candidate's host, the hosts of the lock service whose addresses it was given.
+        candidate_traits: Everything else that the harness needs to know about the candidates.
+        services: Supporting services, such as a proxy or a setup job (see `service`). Each gets its own host, in
+            addition to the hosts in the plan. Services are not part of the `Ensemble`, and no guarantee covers them. A
+            fault can target a service by name, or as one of the coordinators.
     """
 
     name: str
@@ -454,7 +458,7 @@ class Profile:
 
     @property
     def lease_time_s(self) -> float:
-        """The duration of the lease, which is the unit of time for its schedules; 0 among servers."""
+        """The lease duration, which is the unit of time for its schedules. 0 if there is no lease."""
         return self.lease.duration_s if self.lease else 0.0
 
     @property
@@ -469,18 +473,18 @@ class Profile:
 
 @dataclass(frozen=True, kw_only=True)
 class DesignedExit:
-    """An exit that is the system's design, such as that of a leader which has lost its quorum.
+    """An expected exit, such as that of a leader which shuts down by design when it loses its quorum.
 
-    The server is started again after a second, as a supervisor would do.  The exit does not break `no-crash` if one of
+    The server is restarted after one second, as a supervisor would do. The exit does not violate `no-crash` if one of
     the `faults` is active on any host, or ended less than `Timing.boot_deadline_s` ago.
 
     Attributes:
-        faults: The kinds of fault that permit it, such as `("partition", "pause")`.
-        status: Its exit status.  For a signal, 128 plus its number.
-        line: A text in one of the last lines of `Command.output`.  If you also give `status`, both must match.
+        faults: The fault types that may cause the exit, such as `("partition", "pause")`.
+        status: The exit status. For a signal, 128 plus the signal's number.
+        line: A string in one of the last lines of `Command.output`. If you also give `status`, both must match.
 
     Raises:
-        ValueError: It has neither a status nor a line, or names no fault or an unknown one.
+        ValueError: Neither `status` nor `line` is given, or `faults` is empty or has an unknown fault type.
     """
 
     faults: Sequence[str]
@@ -493,36 +497,38 @@ class DesignedExit:
         )
 
         if self.status is None and not self.line.strip():
-            raise ValueError("an exit by design needs a status or a line, or it would excuse every crash")
+            raise ValueError("an expected exit needs a `status` or a `line`; otherwise it would match every crash")
         if self.status is not None and not 0 <= self.status <= 255:
-            raise ValueError(f"an exit by design needs a status from 0 to 255, not {self.status}")
+            raise ValueError(f"the `status` of an expected exit must be from 0 to 255, not {self.status}")
         if isinstance(self.faults, str) or not self.faults:
-            raise ValueError('an exit by design needs the faults that permit it, as in ["partition"]')
+            raise ValueError(
+                'an expected exit needs `faults`, the fault types that may cause it, such as ["partition"]'
+            )
         for fault_type in self.faults:
             if fault_type not in FAULT_TYPES:
-                raise ValueError(
-                    f"an exit by design names {fault_type!r}, which is no kind of fault; see `onethrone list`"
-                )
+                raise ValueError(f"an expected exit names the unknown fault type {fault_type!r}; see `onethrone list`")
 
 
 @dataclass(frozen=True)
 class Command:
-    """How to start a server.  The process must be the server itself, in the foreground.
+    """How to start a server. The process must be the server itself, and must stay in the foreground.
 
     Attributes:
         argv: The program and its arguments.
         cwd: The absolute path of its working directory.
-        output: The absolute path of the file to which its stdout and stderr are appended.
+        output: The absolute path of the file that its stdout and stderr are appended to.
         env: Variables to add to the host's environment.
-        clck: The address and port at which the server answers the four-letter word `clck` with its own clocks.  Only
-            Onethrone's server does.  With None, clock faults are verified without it.
-        restart_s: Seconds after which it is started again when it exits by itself.  With None it stays down.
-        reader: A program that reads the server's output from a terminal, and writes to `output` in its place.  No
-            fault reaches it, and it lasts as long as the run.
-        clock: What a clock fault skews: `monotonic` for both of the server's clocks, or `wall` for that one alone.
-        takes_wrappers: The program is a supervisor.  It gets `ServerSpec.wrappers` as more arguments, and starts the
-            real server through them, as the server's user.
-        exits: The exits that are the system's design.  Any other that no fault explains breaks `no-crash`.
+        clck: The address and port at which the server reports its clocks in response to the four-letter word `clck`.
+            Only the built-in server supports this. With None, clock faults are verified without the server's help.
+        restart_s: The delay in seconds before the server is restarted after it exits on its own. With None, it stays
+            down.
+        reader: A program that reads the server's output from a terminal and writes `output` instead of the server. It
+            is not affected by faults, and runs until the end of the run.
+        clock: Which clocks a clock fault skews: `monotonic` for both the monotonic and the wall clock, or `wall` for
+            only the wall clock.
+        takes_wrappers: Whether the program is a supervisor. If so, it gets `ServerSpec.wrappers` as extra arguments,
+            and must start the real server through them, as the server's user.
+        exits: The expected exits. Any other exit that no fault explains violates `no-crash`.
     """
 
     argv: tuple[str, ...]
@@ -539,20 +545,20 @@ class Command:
 
 @dataclass(frozen=True)
 class Program:
-    """A command or a library that a server needs.  Give at most one source.  With none, the hosts must have it.
+    """A command or library that a server needs. Give at most one source. Without one, the hosts must have it installed.
 
     Attributes:
-        name: The command or the Python module, which is checked on the hosts.  For what is not fetched, it may be an
-            absolute path.
+        name: The command or Python module that is checked on the hosts. For a program that is not fetched, this may be
+            an absolute path.
         conda: Its package on conda-forge.
-        pypi: Its project on PyPI, perhaps with extras, as in "patroni[etcd3]".
-        upload: The absolute path of a file or a folder on the controller.
-        debian: Its Debian package.  The harness never installs it, but names it if a host lacks the program.
-        image: The reference of its image, or the absolute path of an archive of one.
-        version: The release to fetch.  Empty for the one that is newest when it is first fetched.
+        pypi: Its project on PyPI, optionally with extras, as in "patroni[etcd3]".
+        upload: The absolute path of a file or folder on the controller.
+        debian: Its Debian package. The harness never installs it, but suggests it if the program is missing on a host.
+        image: Its container image, or the absolute path of an image archive.
+        version: The release to fetch. If empty, the newest release at the time of the first fetch is used.
         user: The user that runs it.
-        is_data: Whether it only has to be on the hosts, like the source of a volume.  It is on no search path.
-        build: The command that makes its image, to suggest if that cannot be found.
+        is_data: Whether it is only data for the hosts, like the source of a volume. Data is not added to search paths.
+        build: The command that builds its image. It is suggested if the image cannot be found.
     """
 
     name: str
@@ -568,24 +574,25 @@ class Program:
 
     @property
     def is_fetched(self) -> bool:
-        """Whether the harness puts it on the hosts."""
+        """Whether the harness installs the program on the hosts."""
         return bool(self.conda or self.pypi or self.upload or self.image)
 
 
 @dataclass(frozen=True)
 class StateFiles:
-    """The files in which a server stores its epochs and votes.
+    """The files in which a server persists its epochs and votes.
 
-    Whenever the server's process exits, the host's injector reads them before it starts another one.  So the process
-    that `Command` starts must be the one that writes them.  The `stored` promise compares them with what the server had
-    reported: Raft requires term and vote on disk before a server responds (Ongaro and Ousterhout 2014, figure 2).
+    Whenever the server's process exits, the host's injector reads these files before it starts a new process. The
+    process that `Command` starts must therefore be the one that writes them. The `stored` guarantee compares the files
+    with what the server had reported, because Raft requires the term and vote to be on disk before a server responds
+    (Ongaro and Ousterhout 2014, figure 2).
 
     Attributes:
-        paths: Relative to `Node.directory`.  `*` matches any name, as in `js/*/tav.idx`.
-        parse: Takes the content of each file that exists, by path.  Returns the state on disk, one for each group.
-        parse_changed: The same for files that the running server has just written, to catch a vote that is briefly
-            lost.  It must leave out what may be a write in progress.  Of two writes within about a millisecond, only
-            the second is seen.  Only the `votes` promise uses the result.
+        paths: The files, relative to `Node.directory`. `*` matches any name, as in `js/*/tav.idx`.
+        parse: Takes the content of each existing file, by path, and returns the state on disk for each group.
+        parse_changed: Like `parse`, but called whenever the running server has written the files, to catch a vote that
+            is lost only briefly. It must skip anything that may be a write in progress. If two writes are less than
+            about a millisecond apart, only the second is seen. Only the `votes` guarantee uses the result.
     """
 
     paths: Sequence[str]
@@ -595,14 +602,14 @@ class StateFiles:
 
 @dataclass(frozen=True)
 class Inspection:
-    """A search for damage in the servers' files, after all servers have stopped.
+    """A check of the servers' files for corruption, which runs after all servers have stopped.
 
-    Servers that name the same directory are inspected together, by the function of the first.
+    Servers that name the same directory are inspected together, using the first server's function.
 
     Attributes:
         directory: The directory to fetch, relative to `Node.directory`.
-        find_errors: Takes the local copy of each server's directory, by host.  Returns each error with the host that
-            it belongs to.  Hosts are not trusted, so limit what you read.
+        find_errors: Takes the local copy of each server's directory, by host, and returns each error with its host.
+            Hosts are not trusted, so limit how much you read.
     """
 
     directory: str
@@ -611,11 +618,13 @@ class Inspection:
 
 @dataclass(frozen=True)
 class Heartbeat:
-    """How the controller sees that a candidate for a lease still acts.  The candidate's log has only some of its acts.
+    """How the controller sees that a candidate is still working as leader. Its log records only some `ACT` lines.
 
     Attributes:
-        path: A file that grows by a line several times a second while it acts, relative to `Node.directory`.
-        flush_path: A file that the controller creates there.  The host then logs the latest act, and removes the file.
+        path: A file that grows by one line several times a second while the candidate works as leader. It is relative
+            to `Node.directory`.
+        flush_path: A file that the controller creates to make the host log the latest `ACT` line. The host then deletes
+            the file.
     """
 
     path: str
@@ -625,22 +634,23 @@ class Heartbeat:
 EventLines = Sequence[Sequence[str]]
 """How an event appears in a log: a sequence of lines, each given as the substrings that it must contain.
 
-Other lines may come between them, and the event happens at the last one.  They are not regular expressions, because the
-hosts search for them.  `(("became leader", "term"),)` is one line that contains both texts.
+Other lines may appear between them, and the event happens at the last line. The substrings are not regular expressions,
+because they are searched for on the hosts. For example, `(("became leader", "term"),)` is one line with both strings.
 """
 
 
 @dataclass(frozen=True, kw_only=True)
 class Startup:
-    """When a server or a service starts.  The fields mean what they do in a Compose file.
+    """When a server or service starts. The fields have the same meaning as in a Compose file.
 
     Attributes:
-        name: What `depends_on` calls it.  Default: its host.
-        depends_on: By name, what must be true of other servers and services before its first start.  A restart waits
-            for nothing.
-        healthcheck: A command that runs on its host for as long as it does.  Default: the check of its container.
-        restart: Whether it is started again when it exits by itself: `no`, `always`, `unless-stopped`, `on-failure`, or
-            `on-failure:COUNT`.  Once the cluster has formed, a server's exit still breaks `no-crash`.
+        name: The name that `depends_on` uses for it. Default: its host.
+        depends_on: The condition that each named server or service must meet before the first start. Restarts do not
+            wait.
+        healthcheck: A command that runs repeatedly on its host while it is up. Default: its container's health check.
+        restart: The restart policy for when it exits on its own: `no`, `always`, `unless-stopped`, `on-failure` or
+            `on-failure:COUNT`. Once the cluster has formed, a server's exit violates `no-crash` regardless of the
+            policy.
     """
 
     name: str = ""
@@ -651,66 +661,68 @@ class Startup:
 
 @dataclass(frozen=True, kw_only=True)
 class ServerSpec:
-    """How the server on one host runs.  Paths are relative to `Node.directory`, and commands run on that host.
+    """How to run the server on one host. Paths are relative to `Node.directory`, and commands run on that host.
 
     Attributes:
-        identity: The system's own id for the server, exactly as it appears in `StateReport.leader`.
-        command: How to start it.  The same command restarts it after a fault.
+        identity: The system's own ID for the server, exactly as it appears in `StateReport.leader`.
+        command: How to start the server. The same command restarts it after a fault.
         parser: Creates a parser for its log, such as `ThingLog` or `partial(ThingLog, host)`.
-        files: The files to install before it first starts: by path, the content, or a function that returns the
-            content or raises `UsageError`.  ELF programs are made executable.
-        programs: What it and its other commands need.  Before a run, the harness fetches these and checks them on the
-            host.  Fetched programs come first on `PATH` and `PYTHONPATH`, and `programs/NAME` is a link to each.  The
-            history records their versions and hashes.  Default: the program of `command`.
+        files: The files to install before the first start. Each path maps to the content, or to a function that returns
+            the content or raises `UsageError`. ELF programs are made executable.
+        programs: The programs that the server and its other commands need. Before a run, the harness fetches them and
+            checks them on the host. Fetched programs come first on `PATH` and `PYTHONPATH`, and `programs/NAME` links
+            to each. The history records their versions and hashes. Default: the program in `command`.
         wrappers: Commands that set something up and then `exec` their remaining arguments, outermost first, such as
-            `("prlimit", "--nofile=256", "--")`.  The server starts through them.
+            `("prlimit", "--nofile=256", "--")`. The server is started through them.
         logs: The files to copy into the run's folder when the run finishes.
-        data_dir: The directory in which it stores everything.  Faults of disks and data need this.
-        generated_files: Configuration files that its command creates, and that may have `Node.address`.
-        own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
-        hostname: The DNS name by which its peers know it, usually `Node.name`.  Empty if they use `Node.address`.
-        client_port: Its port for clients, if that is not `Profile.client_port`.
-        user: The user that runs it and the commands that poll it, if not root.  `isolate-clients` spares that user.
-        unsupported_faults: The kinds of fault that do not apply, each with its reason.  Storms avoid them, and
-            schedules must not use them.
-        events: The events that can trigger a fault, by a name such as `elected`.  All servers need the same names.
-            `snapshot` means that the server installs its leader's snapshot.  It also becomes an op of that name.
-        init: For servers that elect no leader until commands have made a cluster of them.  Takes the seconds for which
-            a command may wait or retry, and returns the commands.  They run once, as root, as soon as the servers have
-            been started.  The hosts take turns: each runs its first command, then each runs its second, and so on.  A
-            command's standard input is the output of the one before it, so a token can travel from host to host.  If a
-            command fails, the run ends with its standard error as the reason.
-        prepare: A command that creates what faults need, such as tables or streams.  Only the first host runs it, as
-            soon as all servers follow one leader.  With `Features.groups_prepared` it runs as soon as all servers have
-            started, and must wait until they are ready.
-        step_down: A command that asks the server to step down, for the fault of that name.  It must print the server's
-            response, and exit with 0 if the server received the request, whether it leads or not.
-        membership: How to list and change the members through this server.  With None, they never change.
-        before_join: A command that runs as root before a server that joins is started, and after `data_dir` was
-            emptied.  Its standard input is the last output of `init`.
-        status: Queries the server's state, as a second witness beside its log.  If the two contradict each other, the
-            verdict is unknown rather than invalid.  Takes a function that connects to a port of the host, and a
-            deadline in seconds.  Returns one report for each group, of which only `role`, `leader`, `epoch` and `group`
-            are used.  A server that is not serving is `LOOKING`.  Any exception counts as no response.
-        state_files: Where it stores its epochs and votes.
-        inspection: How to search its files for damage after the run.
-        unwrap: For a log that wraps the server's own text, as in JSON: returns that text of a line, or "" if there is
-            none.  The harness quotes it when nothing in a log could be parsed.
-        heartbeat: For a candidate for a lease, how it shows that it still acts.
-        poller: For an attached server whose log does not show its state, the program that runs beside it and polls it.
-        check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
-            nothing.  It runs when a start has failed, and at the end of a run.
-        shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
-        container: The container in which the server runs, if it does.  Its image and its volumes' sources join
-            `programs`.  Leave `Command.argv` empty to run the container's own entrypoint and command; anything else
-            replaces both.  `Command.env` is added to its variables, and `Command.cwd` must be `Node.directory`.  A
-            supervisor (`Command.takes_wrappers`) stays on the host, and starts the container itself.  All other
-            commands run on the host, too, and reach into the container with `containers.exec_command`.  With
-            `data_dir="container/data"`, faults hit its volumes and its writable layer.
-        aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
-        startup: What it waits for, and what restarts it.
-        version_checks: The oldest releases whose `command` has to run on its host, because we do not know which
-            version its program has.  An older one is refused before any server starts.
+        data_dir: The directory in which the server stores all its data. Disk faults and data faults need it.
+        generated_files: Configuration files that the server's command creates, and that may contain `Node.address`.
+        own_logs: The server's own log files, which are copied into the log that is parsed. Faults never change them.
+        hostname: The DNS name that its peers use for it, usually `Node.name`. Empty if they use `Node.address`.
+        client_port: Its client port, if that differs from `Profile.client_port`.
+        user: The user that runs the server and the commands that poll it, if not root. `isolate-clients` does not block
+            this user's connections.
+        unsupported_faults: The fault types that do not apply, each with the reason. Random schedules skip them, and
+            other schedules must not use them.
+        events: The events that can trigger a fault, by name, such as `elected`. All servers must have the same names.
+            The event `snapshot` means that the server installs a snapshot from its leader. It is also recorded as an
+            op.
+        init: For a cluster that elects no leader until it has been initialized. The function takes the number of
+            seconds for which a command may wait or retry, and returns the commands. They run once, as root, as soon as
+            the servers have been started. The hosts take turns: each runs its first command, then each runs its second,
+            and so on. Each command gets the previous command's output on standard input, so a token can be passed from
+            host to host. If a command fails, the run ends and shows the command's standard error.
+        prepare: A command that creates what the faults need, such as tables or streams. It runs only on the first host,
+            as soon as all servers follow the same leader. With `Features.groups_prepared`, it runs as soon as all
+            servers have started, and must wait for them to be ready.
+        step_down: A command that asks the server to step down, for the `step-down` fault. It must print the server's
+            response, and exit with 0 if the server received the request, even if the server is not the leader.
+        membership: How to list and change the members through this server. With None, there are no membership changes.
+        before_join: A command that runs as root before a joining server is started, after its `data_dir` was emptied.
+            It gets the last output of `init` on standard input.
+        status: Queries the server's state, as a cross-check of its log. If the two contradict each other, the run is
+            inconclusive instead of failed. The function takes another function that connects to a port on the host,
+            and a deadline in seconds. It returns one report for each group; only `role`, `leader`, `epoch` and `group`
+            are used. A server that is not serving is `LOOKING`. Any exception counts as no response.
+        state_files: Where the server persists its epochs and votes.
+        inspection: How to check its files for corruption after the run.
+        unwrap: For a log that wraps the server's own messages, for example in JSON: returns the message in a line, or
+            "" if there is none. The harness quotes these messages if nothing in a log could be parsed.
+        heartbeat: For a lease candidate, how it shows that it is still working as leader.
+        poller: For an attached server whose log does not show its state, a program that polls it on the same host.
+        check_log: A command that prints one line to explain why the server's log is incomplete (a missing file, for
+            example), or prints nothing. It runs after a failed start, and at the end of a run.
+        shell_commands: For a server from a system file, its commands by key. `--dry-run` shows them.
+        container: The container that the server runs in, if any. Its image and the sources of its volumes are added to
+            `programs`. Leave `Command.argv` empty to run the container's own entrypoint and command; any other value
+            replaces both. `Command.env` is added to its environment, and `Command.cwd` must be `Node.directory`. A
+            supervisor (`Command.takes_wrappers`) stays on the host and starts the container itself. All other commands
+            also run on the host, and can use `containers.exec_command` to run something in the container. With
+            `data_dir="container/data"`, faults affect the container's volumes and its writable layer.
+        aliases: Extra DNS names for the host, such as those of a Compose service. Several hosts may share a name.
+        startup: What the server waits for before it starts, and its restart policy.
+        version_checks: The `OldestRelease` entries whose `command` must run on the host, because the installed version
+            is not known in advance. If it is too old, the run is refused before any server starts.
     """
 
     identity: str
@@ -757,7 +769,7 @@ class ServerSpec:
 
     @property
     def needed_programs(self) -> Sequence[Program]:
-        """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
+        """`programs`, or by default the program in `command`, unless that is in `files` or on every host."""
         if container := self.container:
             own = [Program(container.name, image=container.image, build=container.build)]
             own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]
@@ -769,7 +781,7 @@ class ServerSpec:
         return () if is_installed or name in ("sh", "python3") or "PATH" in self.command.env else (Program(name),)
 
     def read_files(self) -> dict[str, bytes]:
-        """Fetch or build what `files` names.
+        """Fetches or builds the content of each entry in `files`.
 
         Returns:
             The content of each file, by path.
@@ -785,7 +797,7 @@ class ServerSpec:
 
 
 class System(Protocol):
-    """A system under test, for one ensemble.  Your plug-in implements this, and does not need to inherit from it.
+    """A system under test, for one cluster. A plug-in implements this protocol, and need not inherit from it.
 
     Attributes:
         Settings: A subclass of `SystemSettings`, or that class itself if the system has no settings.
@@ -794,7 +806,7 @@ class System(Protocol):
     Settings: Any
 
     def __init__(self, settings: Any, ensemble: Ensemble) -> None:
-        """Create the system for one ensemble.
+        """Creates the system for one cluster.
 
         Args:
             settings: An instance of `Settings`.
@@ -808,7 +820,7 @@ class System(Protocol):
         """Describe the system as a whole.
 
         Returns:
-            Its claims, timing, ports and clients.
+            Its guarantees, timing, ports and clients.
         """
 
     def server(self, host: str) -> ServerSpec:
@@ -818,7 +830,7 @@ class System(Protocol):
             host: A host of the ensemble.
 
         Returns:
-            How the server there runs.
+            How to run the server on that host.
         """
 
 

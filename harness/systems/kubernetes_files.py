@@ -27,11 +27,10 @@ _BY_NAME = {
 }
 _MANIFESTS = (".yaml", ".yml", ".json")
 _REMEDY = (
-    "If the pods elect a leader among themselves, write a Compose file with one service for each pod, with the same "
-    "image, command and variables (docs/compose.md).\n"
-    "  If they compete for a Lease, run `onethrone run --store kubernetes --candidate PROGRAM` "
-    "(docs/lease-tutorial.md).\n"
-    "  To examine a past outage, give the output of `kubectl logs` to `onethrone import` (docs/incidents.md)."
+    "If the pods elect a leader among themselves, write a Compose file with one service per pod, using the same "
+    "image, command and environment (see docs/compose.md).\n  If the pods compete for a Lease, run `onethrone run "
+    "--store kubernetes --candidate PROGRAM` (see docs/lease-tutorial.md).\n  To analyze a past outage, pass the "
+    "output of `kubectl logs` to `onethrone import` (see docs/incidents.md)."
 )
 
 
@@ -66,7 +65,7 @@ def _describe_file(path: Path) -> str:
     if not text or (is_compose and not (is_in_chart and path.stem == "values")):  # its `configs` may hold a manifest
         return ""
     if all(re.search(rf"""(?m)(^|[{{,])[ -]{{0,8}}["']?{key}["']? *:""", text) for key in ("apiVersion", "kind")):
-        return "a template of a Helm chart" if is_in_chart else "a Kubernetes manifest"
+        return "a Helm chart template" if is_in_chart else "a Kubernetes manifest"
     has_values = "values" in path.stem or re.search(r"(?m)^replicaCount *:", text)
     return "part of a Helm chart" if (is_in_chart or has_values) and "compose" not in path.stem else ""
 

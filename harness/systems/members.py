@@ -33,15 +33,15 @@ from onethrone.harness.workloads.interface import Connect, OperationFailed, Outc
 
 @dataclass(frozen=True)
 class ServerAccess:
-    """How a system's functions reach one running server, from the controller.
+    """Gives a plug-in's functions, which run on the controller, access to one running server.
 
     Attributes:
-        host: Its host.
-        connect: Opens a connection to a TCP port of that host.
-        run: Runs a command on that host, as root and with the server's programs, and returns its standard output.
-            Raises `OperationFailed` with its standard error if it exits with `REFUSED`, and `OutcomeUnknown` if it
-            fails in another way or takes too long.
-        deadline_s: Seconds within which the function must return.
+        host: The server's host.
+        connect: Opens a connection to a TCP port on that host.
+        run: Runs a command on that host, as root and with the server's programs, and returns its standard output. If
+            the command exits with `REFUSED`, this raises `OperationFailed` with its standard error. If the command
+            fails in any other way or times out, this raises `OutcomeUnknown`.
+        deadline_s: The number of seconds within which the plug-in's function must return.
     """
 
     host: str
@@ -65,11 +65,11 @@ def before_sending() -> Iterator[None]:
 
 @dataclass(frozen=True)
 class MemberChange:
-    """One step of a change of members.
+    """One step of a membership change.
 
     Attributes:
         action: `add-voter`, `add-learner`, `promote` or `remove`.
-        host: The host of the server that joins, is promoted or leaves.
+        host: The host of the server that is added, promoted or removed.
         members: The members before the step, as far as the controller knows.
     """
 
@@ -80,21 +80,22 @@ class MemberChange:
 
 @dataclass(frozen=True)
 class Reconfiguration:
-    """How to list and change the members through one server.
+    """How to list and change the cluster's members through one server.
 
     Attributes:
-        members: Returns the members as that server itself knows them, by host.  It must not ask the leader for them.
-            Any exception counts as no answer.
-        change: Asks that server for a step, and returns once the system has accepted it.  Raises `OperationFailed` if
-            the step has certainly not happened and never will.  Any other exception leaves the outcome unknown.  The
-            harness asks the leader if it knows one, and may repeat a step.  Removals may be asked for at the same time.
-        joins_as: The roles in which a server can join.  The first is that of the system's documented procedure.
-        starts_first: Whether a server that joins is started before the step that adds it, rather than after.
-        replacement: The documented order of a replacement: `add-first` or `remove-first`.
-        same_host: Whether a server with empty data can join on a host whose server was removed.
-        removes_leader: False if the procedure has the leader step down before it is removed.
-        settle_s: Seconds after a start or a change for which the system refuses the next change.
-        enabled: False if the servers need a setting for changes, and lack it because `Ensemble.changes_members` is off.
+        members: Returns that server's own view of the members, by host. It must not ask the leader. Any exception
+            counts as no answer.
+        change: Asks that server to perform a step, and returns once the system has accepted it. It raises
+            `OperationFailed` if the step has certainly not happened and never will. After any other exception, the
+            outcome is unknown. The harness asks the leader if it knows one. It may repeat a step, and may request
+            several removals concurrently.
+        joins_as: The roles in which a server can join. List the role from the system's documented procedure first.
+        starts_first: Whether a new server is started before the step that adds it, instead of after.
+        replacement: The documented order for replacing a member: `add-first` or `remove-first`.
+        same_host: Whether a server with an empty data directory can join on the host of a removed server.
+        removes_leader: False if the leader must step down before it can be removed.
+        settle_s: For how many seconds after a start or a change the system refuses the next change.
+        enabled: False if membership changes need a server setting that is off because `Ensemble.changes_members` is.
     """
 
     members: Callable[[ServerAccess], Members]

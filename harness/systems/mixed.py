@@ -52,8 +52,8 @@ def create(default: str, by_host: Mapping[str, str], settings: SystemSettings | 
     """
     systems = {host: by_host.get(host, default) for host in ensemble.nodes} or {"": default}
     if len(set(systems.values())) > 1 and any(registry.is_lease(notation.name_in(text)) for text in systems.values()):
-        remedy = "All candidates run the same program, and the file names their store."
-        raise UsageError("an election through a lease cannot be mixed with another system or release", remedy=remedy)
+        remedy = "All candidates run the same program. To choose the lock service, set `store` in the system file."
+        raise UsageError("a lease-based election cannot be mixed with another system or release", remedy=remedy)
     if any(notation.name_in(system) != default for system in systems.values()):
         settings = settings or registry.load(default).Settings()  # the other systems have defaults of their own
     instances = {system: _create_one(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
@@ -157,9 +157,9 @@ def why_no_upgrade(system: System, host: str) -> str:
     """Why the server on this host cannot be restarted into another release; empty if it can."""
     own = system.on(host) if isinstance(system, MixedSystem) else system
     if own.profile().lease:
-        return "an election through a lease cannot be mixed with another release"
+        return "a lease-based election cannot be mixed with another release"
     has_version = "version" in getattr(getattr(own, "Settings", None), "__struct_fields__", ())
-    return "" if has_version else f"{own.profile().name} has no setting `version` that selects a release"
+    return "" if has_version else f"{own.profile().name} has no `version` setting to select a release"
 
 
 def _title(profile: Profile) -> str:
@@ -168,10 +168,10 @@ def _title(profile: Profile) -> str:
 
 def _check_compatible(one: Profile, other: Profile) -> None:
     """Raise UsageError if the two systems cannot share an ensemble."""
-    names = f"{one.name} and {other.name} cannot share an ensemble"
+    names = f"{one.name} and {other.name} cannot run in the same cluster"
     solitary = [profile.name for profile in (one, other) if not profile.features.protocol]
     if solitary:
-        raise UsageError(f"{names}: {' and '.join(solitary)} can only be tested alone")
+        raise UsageError(f"{names}: {' and '.join(solitary)} cannot be mixed with other systems")
     for difference, ours, theirs in (
         ("speak different protocols", one.features.protocol, other.features.protocol),
         ("listen on different ports", set(one.ports), set(other.ports)),
@@ -196,7 +196,7 @@ def _weakest(guarantees: Sequence[Sequence[GuaranteeSpec]]) -> tuple[GuaranteeSp
     for guarantee in dict.fromkeys(guarantee for system_specs in by_guarantee for guarantee in system_specs):
         unmentioned = GuaranteeSpec(guarantee)
         if catalog.is_opt_in(guarantee):
-            unmentioned = GuaranteeSpec(guarantee, "reported", why="not every system in the ensemble claims it")
+            unmentioned = GuaranteeSpec(guarantee, "reported", why="not every system in the cluster guarantees it")
         candidates = [system_specs.get(guarantee, unmentioned) for system_specs in by_guarantee]
         weakest = max(candidates, key=lambda spec: (_STRENGTH.index(spec.kind), spec.deadline_s))
         longest = max(candidates, key=lambda spec: spec.deadline_s)

@@ -36,9 +36,9 @@ FILES = (FILE, *COMPOSE_FILES)
 COMPOSE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 """The files that Compose looks for in a folder, in its order."""
 
-NO_IMAGES = "To test an image, name it in a Compose file or a system file (docs/compose.md)"
+NO_IMAGES = "To test a container image, use it in a Compose file or a system file (see docs/compose.md)"
 
-_EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
+_EXAMPLE = "name one system for the cluster, and optionally another for individual hosts, as in zookeeper,n3=onethrone"
 _SYSTEM = re.compile(r"([^=]*?\.(?:toml|ya?ml)|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
 _HOST = re.compile(r"([^@/=]*)=(.*)", re.DOTALL)
 _NEXT_SETTING = re.compile(r"/(?=\w+=)")  # a value may be a path
@@ -83,7 +83,8 @@ def parse(text: str) -> SystemSpec:
     match = _SYSTEM.fullmatch(text)
     if match is None:
         raise UsageError(
-            f"{text!r} is not a system: write NAME, NAME@VERSION, NAME/KEY=VALUE, FILE.toml or FILE.yaml. {NO_IMAGES}"
+            f"{text!r} is not a valid system; expected NAME, NAME@VERSION, NAME/KEY=VALUE, FILE.toml or FILE.yaml. "
+            f"{NO_IMAGES}"
         )
     name, version, settings = match.groups("")
     return SystemSpec(name, version, tuple(_NEXT_SETTING.split(settings)) if settings else ())
@@ -93,7 +94,9 @@ def parse_for_host(text: str) -> SystemSpec:
     """Parse the system of a single host, which has no settings of its own.  Raises UsageError."""
     system = parse(text)
     if system.settings:
-        raise UsageError(f"{text!r}: all servers have the same settings; give them with the ensemble's system")
+        raise UsageError(
+            f"{text!r}: settings cannot be given for a single host; add them to the system of the whole cluster"
+        )
     return system
 
 
@@ -104,10 +107,10 @@ def parse_ensembles(text: str) -> list[EnsembleSpec]:
         match = None if is_file(part) else _HOST.fullmatch(part)
         host, system = (match[1].strip(), match[2].strip()) if match else ("", part)
         if not system or (match and not host):
-            raise UsageError(f"{text!r} names no system in {part!r}: {_EXAMPLE}")
+            raise UsageError(f"{text!r} is missing a host or a system in {part!r}; {_EXAMPLE}")
         last = ensembles[-1]
         if host in last.by_host:
-            raise UsageError(f"{text!r} gives {host} two systems: {_EXAMPLE}")
+            raise UsageError(f"{text!r} assigns two systems to {host}; {_EXAMPLE}")
         if host:
             last.by_host[host] = str(parse_for_host(system))
         elif last.default is None:
@@ -121,7 +124,7 @@ def parse_ensemble(text: str) -> EnsembleSpec:
     """Parse exactly one ensemble.  Raises UsageError."""
     ensemble, *others = parse_ensembles(text)
     if others:
-        raise UsageError(f"{text!r} gives all hosts two systems: {_EXAMPLE}")
+        raise UsageError(f"{text!r} names two systems for the whole cluster; {_EXAMPLE}")
     return ensemble
 
 
@@ -179,7 +182,7 @@ def settings_table(settings: Iterable[str], strings: Collection[str] = ()) -> di
     for setting in settings:
         key, equals, value = setting.partition("=")
         if not equals:
-            raise UsageError(f"{setting!r} is not KEY=VALUE")
+            raise UsageError(f"{setting!r} must have the form KEY=VALUE")
         try:
             table[key] = tomllib.loads(f"value = {value}")["value"]
         except (ValueError, RecursionError):

@@ -31,11 +31,11 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The oldest supported release of one product.
 
     Attributes:
-        product: Its name for people, such as "PostgreSQL".  A system may consist of several products.  The first one
-            that it lists is the one whose version its log shows.
-        version: The oldest release that is supported, such as "3.4".
-        reason: One sentence that says what older releases lack.
-        setting: The system's setting that selects a release of this product, if it has such a setting.
+        product: Its display name, such as "PostgreSQL". If a system consists of several products, first list the
+            product whose version appears in the system's log.
+        version: The oldest supported release, such as "3.4".
+        reason: One sentence that explains why older releases are not supported.
+        setting: The system's setting that selects a release of this product, if there is one.
         command: A shell command that prints the version on a host, for a program that is installed there or uploaded.
     """
 
@@ -46,7 +46,7 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     command: str = ""
 
     def excludes(self, version: str) -> bool:
-        """Whether a release is known to be older.
+        """Returns whether a release is known to be too old.
 
         Args:
             version: The release, such as "3.3.25" or "v1.7.3+ent".
@@ -59,7 +59,7 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return found[:shared] < oldest[:shared]
 
     def describe(self, version: str) -> str:
-        """Says that this release is too old.
+        """Returns the message for a release that is too old.
 
         Args:
             version: The release.

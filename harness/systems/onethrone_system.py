@@ -62,12 +62,12 @@ try:
         sock.sendall(b"cede")
         print(sock.makefile().read())
 except OSError as error:
-    sys.exit("its client port does not answer: %s" % error)
+    sys.exit("the server's client port does not answer: %s" % error)
 """
 
 
 class Onethrone:
-    """Onethrone's own election server, which speaks ZooKeeper's protocol."""
+    """The built-in server: Onethrone's own ZooKeeper-compatible test server."""
 
     Settings = ZooKeeperSettings
 

@@ -28,14 +28,14 @@ _VERSION = re.compile(r"\w[\w.!+-]{0,39}", re.ASCII)
 def problems(program: Program) -> Iterator[str]:
     """What is wrong with a program's description.  Its names end up in paths, and in the arguments of pip."""
     if sum(bool(getattr(program, source)) for source in SOURCES) > 1:
-        yield f"needs only one of {', '.join(SOURCES)}"
+        yield f"can have only one of {', '.join(SOURCES)}"
     if not (_NAME.fullmatch(program.name) or (program.name.startswith("/") and not program.is_fetched)):
-        yield f"needs the name of a command or library as its key, not {program.name!r}"
+        yield f"the key must be the name of a command or library, not {program.name!r}"
     for source, pattern in (("conda", _NAME), ("pypi", _REQUIREMENT), ("debian", _NAME)):
         if (package := getattr(program, source)) and not pattern.fullmatch(package):
-            yield f"{source} needs the name of a package, not {package!r}"
+            yield f"{source} must be a package name, not {package!r}"
     if program.version and not _VERSION.fullmatch(program.version):
-        yield f"version needs one release, such as 1.2.3, not {program.version!r}"
+        yield f"version must be an exact version such as 1.2.3, not {program.version!r}"
     if program.image:
         yield from images.problems(program.image)
     if "\0" in program.upload + program.name:
@@ -67,13 +67,13 @@ def releases_of(program: Program) -> tuple[str, ...]:
     """List the releases of a program, for `Versioned.releases`.
 
     Args:
-        program: One from conda-forge or PyPI, or an upload or an image whose name contains `{version}`.
+        program: A program from conda-forge or PyPI, or an upload or an image whose name contains `{version}`.
 
     Returns:
         Every version, oldest first.  Empty for any other program.
 
     Raises:
-        UsageError: The package does not exist, or its registry is out of reach.
+        UsageError: The package does not exist, or its registry is unreachable.
     """
     if "{version}" in program.image:
         is_archive = program.image.startswith("/")

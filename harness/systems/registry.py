@@ -115,7 +115,11 @@ def compose_file_in(name: str) -> str:
     if not path:
         refuse_kubernetes(name)
     if not path and os.path.isdir(name) and (name.startswith((".", "/")) or name.endswith("/")):
-        raise UsageError(f"this folder has none of {', '.join(COMPOSE_NAMES)}", where=name, remedy="Name the file.")
+        raise UsageError(
+            f"found no Compose file in this folder (looked for {', '.join(COMPOSE_NAMES)})",
+            where=name,
+            remedy="Give the path of the file itself.",
+        )
     return path or name
 
 
@@ -171,9 +175,9 @@ allow_imports = _WorkingDirectory().allow
 
 def no_such_system(name: str) -> UsageError:
     """The error for a name that stands for no system."""
-    known = f"there are: {', '.join(names())}; a plug-in of yours is MODULE:CLASS, or FILE.toml"
+    known = f"available: {', '.join(names())}; for your own system, use FILE.toml or MODULE:CLASS"
     is_word = name.replace("-", "_").isidentifier()
-    return UsageError(f"there is no {name!r} ({known})" + ("" if is_word else f". {NO_IMAGES}"))
+    return UsageError(f"unknown system {name!r} ({known})" + ("" if is_word else f". {NO_IMAGES}"))
 
 
 @cache
@@ -188,12 +192,12 @@ def load(name: str) -> type[System]:
         return load_class(file)
     target = name if ":" in name else _plug_ins().get(name)
     if target is None and os.path.isfile(name + FILE):
-        raise UsageError(f"there is no {name!r} (did you mean the file {name}{FILE}?)")
+        raise UsageError(f"unknown system {name!r} (did you mean the file {name}{FILE}?)")
     if target is None or target.partition(":")[2][:1].isdigit():  # no class, but the tag of an image
         raise no_such_system(name)
     module, _, attribute = target.partition(":")
     if not all(part.isidentifier() for part in module.split(".")):
-        raise UsageError(f"{name!r} cannot be imported: a plug-in of yours is MODULE:CLASS")
+        raise UsageError(f"{name!r} cannot be imported: a plug-in must be written as MODULE:CLASS")
     if ":" in name:
         allow_imports(module, Path.cwd())
     with conformance.user_code(f"importing {name!r}", module):
@@ -207,7 +211,7 @@ def load(name: str) -> type[System]:
         attribute = classes.get(attribute.lower(), attribute)
     plug_in: type[System] | None = getattr(imported, attribute, None)
     if not isinstance(plug_in, type):
-        raise UsageError(f"{name!r} is not a system: {module} has no class {attribute!r}")
+        raise UsageError(f"{name!r} is not a valid system plug-in: {module} has no class {attribute!r}")
     conformance.check_class(name, plug_in)
     return plug_in
 
@@ -250,7 +254,7 @@ def with_version(settings: SystemSettings | None, name: str, version: str) -> Sy
     """The settings, or the system's defaults, with this release.  Raises UsageError if it has no releases."""
     settings = settings or load(name).Settings()
     if "version" not in settings.__struct_fields__:
-        raise UsageError(f"{name} has no releases to choose from: leave out @{version}")
+        raise UsageError(f"{name} does not support choosing a version; remove @{version}")
     return msgspec.structs.replace(settings, version=version)
 
 
@@ -301,5 +305,6 @@ def log_format(name: str) -> LogFormat:
     refuse_kubernetes(name)
     raise UsageError(
         f"the logs of {name!r} cannot be imported",
-        remedy=f"Name one of {', '.join(sorted(formats))}, a TOML file, or a plug-in that has log_format().",
+        remedy=f"Use one of {', '.join(sorted(formats))}, a system file (TOML), or a plug-in that implements "
+        "log_format().",
     )

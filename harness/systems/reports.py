@@ -54,7 +54,7 @@ class GrantedEpoch:
     """A binding vote: the latest epoch that a server granted, and to whom.
 
     In Raft this is `votedFor` in `currentTerm` (Ongaro and Ousterhout 2014, section 5.2).  In ZAB it is the
-    acknowledgement of a leader's new epoch (Junqueira, Reed and Serafini 2011, phase 1).  Report it only if the server
+    acknowledgment of a leader's new epoch (Junqueira, Reed and Serafini 2011, phase 1).  Report it only if the server
     says whom it voted for.
 
     Attributes:
@@ -81,18 +81,18 @@ class GrantedEpoch:
 @synonyms.with_terms
 @dataclass(frozen=True, slots=True)
 class StateReport:
-    """A server's role, leader and epoch at one instant.  It becomes a `state` op (docs/history.md).
+    """A server's role, leader and epoch at one instant. It becomes a `state` op (see docs/history.md).
 
     Attributes:
         at: When the server was in this state.
         role: Its role.
-        leader: The `identity` of its leader, which is its own if it leads.  None if unknown.
-        epoch: The epoch, or term, in which it leads or follows.  None if unknown.
-        established: True if it leads and a quorum has acknowledged its epoch.  None if it leads, and does not report
-            whether that still holds.
-        serving: Whether it has synchronized with its leader, or leads servers that have.  None if unknown.
-        extra: More fields for the op, such as `round`, `vote` and `accepted_epoch`.
-        granted: Its latest vote, once that is on its disk.
+        leader: The `identity` of its leader, or its own if it is the leader. None if unknown.
+        epoch: The epoch, or term, in which it leads or follows. None if unknown.
+        established: True if it is the leader and a quorum has acknowledged its epoch. None if it is the leader but does
+            not report whether that is still true.
+        serving: Whether it has synchronized with its leader or, for a leader, with its followers. None if unknown.
+        extra: Extra fields for the op, such as `round`, `vote` and `accepted_epoch`.
+        granted: Its latest vote, once that has been persisted.
         group: In a system with many leaders, the stream, queue or shard that the report is about.
         deposed_by: For a leader that steps down, the higher epoch that it saw, and the `identity` of the sender.
     """
@@ -199,12 +199,12 @@ class ProcessStopped:
 
 @dataclass(frozen=True, slots=True)
 class UnreadableLine:
-    """A line that should have been a report, but could not be parsed.  A run with such a line is unknown at best.
+    """A line that should have been a report, but could not be parsed. A run with such a line cannot pass.
 
     Attributes:
-        line: The line.  Truncate it if it may be long.
+        line: The line. Truncate it if it may be long.
         why: Why it could not be parsed.
-        remedy: What the user should do, if the line shows that no run of this program can be judged.
+        remedy: What the user should do, if the line shows that no run of this program can be checked.
     """
 
     line: str
@@ -214,15 +214,15 @@ class UnreadableLine:
 
 @dataclass(frozen=True, slots=True)
 class ReportedError:
-    """An error that the system itself logged or left on its disk.  It is always shown, and never affects the verdict.
+    """An error that the system logged or left on its disk. It is always shown, but never fails a run.
 
     Attributes:
-        at: When it was logged.  None if it was found after the servers had stopped.
-        signature: A text without numbers that groups errors of the same kind.  Prefer a singular noun such as "digest
+        at: When it was logged. None if it was found after the servers had stopped.
+        signature: A string without numbers that groups errors of the same kind. Prefer a singular noun such as "digest
             mismatch", which reports turn into "3 digest mismatches".
-        line: The line as the server wrote it.  Truncate it if it may be long.
+        line: The line as the server wrote it. Truncate it if it may be long.
         count: How many times it occurred.
-        is_ours: Whether it says that Onethrone itself killed the server.  Only then does it make the run unknown.
+        is_ours: True if the error says that Onethrone itself killed the server. That makes the run inconclusive.
     """
 
     at: HostTime | None
@@ -234,14 +234,14 @@ class ReportedError:
 
 @dataclass(frozen=True, slots=True)
 class GroupCreated:
-    """A group with its own leader exists, such as a stream or a shard.
+    """Announces a group that has its own leader, such as a stream or a shard.
 
     Yield it before any other report about the group.  Every server may report it, any number of times.
 
     Attributes:
         group: The group's name.
         members: The `identity` of each server in the group.
-        label: What people call it, such as "stream orders", if its name says little.  A later report may add this.
+        label: A readable name, such as "stream orders", if `group` is cryptic.  A later report may add this.
     """
 
     group: str
@@ -251,14 +251,14 @@ class GroupCreated:
 
 @dataclass(frozen=True, slots=True)
 class CandidateReport:
-    """What a candidate for a lease did.  It becomes an op (docs/checking.md, "Leases").
+    """Something that a lease candidate did. It becomes an op (see docs/checking.md, "Leases").
 
     Attributes:
         at: The latest time at which it may have happened.
-        f: `act` if it did the leader's work, `lead` if it began a leadership, or `want` if it began to compete.
-            `ready` says that it can now take over, or no longer can.  `symptom` is a warning in its log.
+        f: `act` if the candidate worked as leader, `lead` if it became leader, `want` if it began to compete for the
+            lease, `ready` if it became able or unable to take over, or `symptom` for a warning in its log.
         fields: The op's value, such as `window_ns` and `token`.
-        process_ns: If it happened before a process exited, the `host_ns` at which that process started.
+        process_ns: If it happened before the candidate's process exited, the `host_ns` at which that process started.
     """
 
     at: HostTime

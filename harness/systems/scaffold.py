@@ -34,7 +34,11 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     """
     if source is not None and not registry.in_catalog(source):
         known = ", ".join(name for name in registry.names() if registry.in_catalog(name))
-        raise UsageError(f"the catalog has no {source!r}; it has {known}; a Compose file ends in .yaml", where="--from")
+        raise UsageError(
+            f"no built-in system file is named {source!r} (available: {known}); to start from a Compose file, give a "
+            "path that ends in .yaml",
+            where="--from",
+        )
     path = _checked(path or Path(f"{source or DEFAULT_NAME}{notation.FILE}"))
     original = registry.file_of(source) if source else None
     if original is None:
@@ -80,7 +84,7 @@ def create_for_lease(path: Path | None, options: CandidateOptions) -> tuple[Path
 
 def _checked(path: Path) -> Path:
     if path.suffix != notation.FILE or not schema.NAME.fullmatch(path.stem):
-        message = f"needs up to 31 letters, digits, '_' and '-', and then {notation.FILE}"
+        message = f"must consist of at most 31 letters, digits, '_' and '-', followed by {notation.FILE}"
         raise UsageError(f"{path}: the name of a system file {message}")
     return path
 
@@ -96,6 +100,6 @@ def _write(contents: dict[Path, bytes]) -> list[Path]:
             for own in written:
                 own.unlink()
             if isinstance(error, FileExistsError):
-                raise UsageError(f"{path} exists already", remedy="Choose another name or folder.") from None
+                raise UsageError(f"{path} already exists", remedy="Choose another name or folder.") from None
             raise UsageError(f"{path}: cannot be written: {getattr(error, 'strerror', error)}") from None
     return written

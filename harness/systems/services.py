@@ -26,7 +26,7 @@ from onethrone.harness.systems.reports import ServerReport
 from onethrone.nemesis.faults import FAULT_TYPES
 
 LOG = "service.log"
-ONLY_SERVERS = "it can only hit a server, not a service"
+ONLY_SERVERS = "this fault type can only target a server, not a supporting service"
 _NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
 _RESTART = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
 
@@ -41,16 +41,16 @@ class _Unparsed:
 
 
 def service(argv: Sequence[str], directory: str, startup: Startup, env: Mapping[str, str] | None = None) -> ServerSpec:
-    """Describe a service for `Profile.services`.  Add `files` or `programs` with `dataclasses.replace`.
+    """Describes a supporting service for `Profile.services`. Use `dataclasses.replace` to add `files` or `programs`.
 
     Args:
-        argv: Its program and arguments.  A job exits with 0 when it is done.
-        directory: The `Node.directory` of any server.  It is the same on all hosts.
-        startup: Its name, which all hosts can look up, and what it waits for.
+        argv: Its program and arguments. A one-off job exits with 0 when it is done.
+        directory: The `Node.directory` of any server. It is the same on all hosts.
+        startup: Its name, which all hosts can resolve, and what it waits for before it starts.
         env: Variables to add to the host's environment.
 
     Returns:
-        How it runs.  The run's folder gets its output as `service.log`.
+        How to run the service. Its output is saved as `service.log` in the run's folder.
     """
     return ServerSpec(
         identity=startup.name,
@@ -114,7 +114,10 @@ def why_no_data_faults(spec: ServerSpec) -> str:
     """Why faults of the disk and of data might miss a server's data; empty if there is no sign of that."""
     written = [one for one in (spec.container.volumes if spec.container else ()) if not (one.read_only or one.tmpfs)]
     if written and all(volume.name for volume in written):
-        return f"its data may be in {written[0].target}, which other services mount too; give it a volume of its own"
+        return (
+            f"the server's data may be in {written[0].target}, which it shares with other services; give the server "
+            "its own volume"
+        )
     return ""
 
 
@@ -125,22 +128,24 @@ def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> 
     startups = dict(named)
     for name, startup in named:
         if startups[name] is not startup or not (name in servers or _NAME.fullmatch(name)):
-            remedy = "Give each server and service a name of its own, of letters, digits, and . - _"
-            raise UsageError(f"{name!r} cannot name a server or a service here", remedy=remedy)
+            remedy = "Give each server and service a unique name made of letters, digits, '.', '-' and '_'."
+            raise UsageError(
+                f"{name!r} is already in use, or is not a valid name for a server or service", remedy=remedy
+            )
         if not _RESTART.fullmatch(startup.restart):
             remedy = "Use no, always, unless-stopped, on-failure or on-failure:COUNT."
-            raise UsageError(f"{name}: there is no restart policy {startup.restart!r}", remedy=remedy)
+            raise UsageError(f"{name}: unknown restart policy {startup.restart!r}", remedy=remedy)
         for other, condition in startup.depends_on.items():
             if other not in startups:
-                raise UsageError(f"{name} depends on {other!r}, which is no server or service of this run")
+                raise UsageError(f"{name} depends on {other!r}, which is not a server or service in this run")
             if condition not in get_args(Condition):
-                remedy = f"Use {', '.join(get_args(Condition))}."
-                raise UsageError(f"{name}: there is no condition {condition!r}", remedy=remedy)
+                remedy = f"Use one of {', '.join(get_args(Condition))}."
+                raise UsageError(f"{name}: unknown depends_on condition {condition!r}", remedy=remedy)
     try:
         graphlib.TopologicalSorter({name: startup.depends_on for name, startup in named}).prepare()
     except graphlib.CycleError as error:
         cycle = " -> ".join(reversed(error.args[1]))
-        raise UsageError(f"depends_on has a cycle, so nothing in it can start: {cycle}") from None
+        raise UsageError(f"depends_on has a cycle, so none of these can start: {cycle}") from None
 
 
 def service_entries(system: System, sids: Mapping[str, int], hosts: Sequence[str]) -> dict[str, dict[str, Any]]:

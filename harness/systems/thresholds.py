@@ -40,7 +40,7 @@ class Threshold:
     """Marks a setting that `--low-thresholds` lowers, as in `batch: Annotated[int, Threshold(lowest=2)] = 64`.
 
     Attributes:
-        lowest: A value that a few seconds of writes reach, and at which the system still keeps its promises.
+        lowest: A value that is reached after a few seconds of writes, and at which the system's guarantees still hold.
         since: The first release that has this threshold, to compare with the setting `version`.  Default: all.
     """
 

@@ -39,11 +39,11 @@ Mark = TypeVar("Mark")
 
 @dataclass(frozen=True, eq=False)  # `Annotated` caches equal marks, and 1 must differ from 1.0
 class Timeout:
-    """Marks a setting that `--speedup` divides, as in `election_ms: Annotated[int, Timeout(shortest=100)] = 1000`.
+    """Marks a timeout that `--speedup` shortens, as in `election_ms: Annotated[int, Timeout(shortest=100)] = 1000`.
 
     Attributes:
-        shortest: The least value that the system accepts, and still keeps on a busy machine.  It is in the setting's
-            own unit.  If it is an `int`, the divided setting is a whole number, too.
+        shortest: The lowest value that the system accepts and that still works on a busy machine, in the setting's own
+            unit. If this is an `int`, the shortened setting is an integer too.
     """
 
     shortest: float

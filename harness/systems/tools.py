@@ -92,8 +92,8 @@ def _is_recent_compose(argv: list[str]) -> bool:
 
 def _from_conda_forge(name: Name) -> Path:
     tool, key = _TOOLS[name], (name, user_dirs.programs())
-    problem = f"Onethrone needs {name} to {tool.purpose}, and it is not installed"
-    remedy = f"Install it, as root: apt-get install {tool.debian}"
+    problem = f"Onethrone needs {name} to {tool.purpose}, but it is not installed"
+    remedy = f"To install it, run as root: apt-get install {tool.debian}"
     if not tool.is_on_conda_forge:
         raise UnavailableProgram(problem, remedy=remedy)
     if key not in _fetched or not _fetched[key].exists():

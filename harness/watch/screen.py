@@ -7,7 +7,7 @@
     n5  LEADING    broadcast        epoch 3
     faults   f7 pause n1 3 s · f8 kill n2 1 s
     clients  create 59, 56 ok, 3 unknown · read 66, 62 ok, 4 unknown
-    so far   no violation found · 3 epochs · 8 faults verified
+    so far   no violations found · 3 epochs · 8 faults verified
 
 The rules:
 
@@ -107,7 +107,7 @@ class Screen:
                     self._draw()
             self._region.draw(self._take_pending(), [])
         except Exception:
-            LOG.warning("the live view ended", exc_info=True)
+            LOG.warning("the live view stopped because of an error", exc_info=True)
             self._progress.divert(None)
             for line in self._take_pending():
                 self._progress.print(line)
@@ -216,7 +216,7 @@ def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
 def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
     seconds = int(now / 1e9)
     remaining_s = status.remaining_s(now)
-    first = f"waiting for a first {status.timeline.election.evidence}"
+    first = f"waiting for the first {status.timeline.election.evidence}"
     phase = "finished" if status.ended else status.phase_text or first
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]
@@ -265,12 +265,15 @@ def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
         return f"{text} {max(0, now - fault.since) // 10**9} s" if columns >= 60 else text
 
     faults = status.in_force
-    return [("faults   ", DIM), (" · ".join(map(describe, faults)) or "none in force", RED if faults else "")]
+    return [("faults   ", DIM), (" · ".join(map(describe, faults)) or "none active", RED if faults else "")]
 
 
 def _lease(status: RunStatus) -> list[Part]:
     working = status.working
-    text = f"{join_with_and(working)} act" if len(working) > 1 else f"{working[0] if working else 'nobody'} acts"
+    if len(working) > 1:
+        text = f"{join_with_and(working)} are working as leader"
+    else:
+        text = f"{working[0] if working else 'nobody'} is working as leader"
     return [("lease    ", DIM), (text, "" if len(working) == 1 else YELLOW)]
 
 
@@ -289,9 +292,9 @@ def _clients(status: RunStatus) -> list[Part]:
 def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
-    leads, all_clear = plural(len(status.epochs), status.words.epoch), "no violation found"
+    leads, all_clear = plural(len(status.epochs), status.words.epoch), "no violations found"
     if status.timeline.lease:
-        leads, all_clear = plural(status.timeline.lease_leaderships.count, "leadership"), status.overlaps_text
+        leads, all_clear = plural(status.timeline.lease_leaderships.count, "leader term"), status.overlaps_text
     counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]

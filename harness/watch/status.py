@@ -214,7 +214,7 @@ class RunStatus:
     def overlaps_text(self) -> str:
         """What stands in place of the violations so far, since the promises of a lease are judged only at the end."""
         count = self.overlaps
-        return f"{plural(count, 'overlap')} seen, to be judged at the end" if count else "no overlap seen"
+        return f"{plural(count, 'leader overlap')} seen (checked at the end)" if count else "no leader overlaps seen"
 
     @property
     def has_phases(self) -> bool:
@@ -270,7 +270,7 @@ class RunStatus:
             self.name, self.system, self.seed = run.name, run.system, "" if run.seed is None else str(run.seed)
             self.bug = str(op.value.get("bug") or "")
         elif op.f == "healed":
-            self._log(op, "server", f"{op.process} undid its faults by itself")
+            self._log(op, "server", f"{op.process} undid its faults automatically")
         elif op.f == "end" and self.ended:
             self._log(op, "run", f"the run ended early: {self.end_reason}" if self.end_reason else "the run ended")
 
@@ -290,7 +290,9 @@ class RunStatus:
             case LeadershipEnd(leadership, state) if leadership.group == self.timeline.group:
                 if state.is_report and not state.established:
                     self._log(
-                        op, "leader", f"{leadership.host} stops leading: {state.reason or self.role_name(state.role)}"
+                        op,
+                        "leader",
+                        f"{leadership.host} is no longer leader: {state.reason or self.role_name(state.role)}",
                     )
             case StatusChange(host=host, status=status):
                 self._log(op, "server", f"{host} is {'a ' if status in ('spare', 'learner', 'voter') else ''}{status}")
@@ -300,24 +302,24 @@ class RunStatus:
     def _record_leader(self, op: Op, leadership: Leadership) -> None:
         epoch = "" if leadership.epoch is None else f" {self.words.epoch} {leadership.epoch}"
         if not self.timeline.lease:
-            self._log(op, "leader", f"{leadership.host} leads{epoch}")
+            self._log(op, "leader", f"{leadership.host} becomes leader{epoch and ' in' + epoch}")
         elif len(self.timeline.voters) > 1:
-            self._log(op, "server", f"{leadership.host} leads the store{epoch and ' in' + epoch}")
+            self._log(op, "server", f"{leadership.host} becomes leader of the lock service{epoch and ' in' + epoch}")
         else:
-            self._log(op, "server", f"{leadership.host} serves as the store")
+            self._log(op, "server", f"{leadership.host} is running the lock service")
 
     def _record_work(self, op: Op, leadership: LeaseLeadership) -> None:
         """Acts are folded, so an overlap shows only with the old holder's next op."""
         if leadership.spans[0].op == op.index:
             token = "" if leadership.token is None else f" with token {leadership.token}"
-            self._log(op, "leader", f"{leadership.host} acts{token}")
+            self._log(op, "leader", f"{leadership.host} starts working as leader{token}")
             return
         newer = (other for other in self.timeline.lease_leaderships.all if other.host != leadership.host)
         rival = next((other for other in newer if leadership.since < other.since < op.time - SILENCE_NS), None)
         if rival is not None and self._overlapped.get(leadership.host) != leadership.since:
             self._overlapped[leadership.host] = leadership.since
             self._overlaps += 1
-            self._log(op, "leader", f"{leadership.host} has acted after {rival.host} took over")
+            self._log(op, "leader", f"{leadership.host} was still working as leader after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
         fault, error = event.fault, op.error or "no reason given"
@@ -328,12 +330,12 @@ class RunStatus:
             self.verified -= 1
             self.fault_types -= Counter([fault.type])
         texts = {
-            ("start", "ok"): f"of {', '.join(fault.targets)}",
-            ("start", "fail"): f"did not happen: {error}",
-            ("start", "info"): f"is in doubt: {error}",
-            ("change", "info"): f"is in doubt: {error}",
-            ("stop", "ok"): "is over",
-            ("stop", "info"): f"may still be in force: {error}",
+            ("start", "ok"): f"starts on {', '.join(fault.targets)}",
+            ("start", "fail"): f"could not be injected: {error}",
+            ("start", "info"): f"may or may not have been applied: {error}",
+            ("change", "info"): f"may or may not have been applied: {error}",
+            ("stop", "ok"): "ends",
+            ("stop", "info"): f"may still be active: {error}",
         }
         if text := texts.get((event.step, event.type)):
             self._log(op, "fault", f"{fault.label} {text}")

@@ -90,11 +90,11 @@ class LiveChecker:
         """The result so far, as text."""
         violations, suspected = self.violations, self.suspected
         if self.error:
-            text = f"it cannot be judged while it goes on: {self.error}"
+            text = f"the run cannot be checked while it is in progress: {self.error}"
         elif violations:
-            text = f"{plural(len(violations), 'violation')} found so far; the first: {violations[0].message}"
+            text = f"{plural(len(violations), 'violation')} found so far, starting with: {violations[0].message}"
         else:
-            text = "no violation found so far"
+            text = "no violations found so far"
         if suspected:
             text += f"; {len(suspected)} suspected: {suspected[0].message}"
         return text

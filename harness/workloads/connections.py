@@ -32,7 +32,7 @@ class ClientSession:
     def _check_usable(self) -> None:
         """Raise `OperationFailed` if the session is closed, because then nothing is sent."""
         if self._closed_because:
-            raise OperationFailed(f"not sent: the session is over ({self._closed_because})")
+            raise OperationFailed(f"not sent: the session is closed ({self._closed_because})")
 
     def _fail(self, reason: str, code: int | None = None) -> OutcomeUnknown:
         """Mark the session as unusable, and return the exception for the caller to raise."""
@@ -50,7 +50,7 @@ class ClientSession:
             data = self._connection.recv(1 << 16)
             response += data
             if not data or len(response) > bytes_max:
-                raise EOFError("the answer is cut off, or too long")
+                raise EOFError("the response is truncated or too long")
         return bytes(response)
 
 

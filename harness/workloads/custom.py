@@ -72,68 +72,69 @@ T = TypeVar("T")
 
 @dataclass
 class Operation:
-    """An operation in progress.  Assign its result to `value`, which the completion records."""
+    """An operation in progress. Assign its result to `value`, which is recorded when the operation completes."""
 
     f: str
-    """Its name, such as "put"."""
+    """The name of the operation, such as "put"."""
     value: Any = None
-    """At first, what it was invoked with."""
+    """The operation's argument, until you replace it with the result."""
 
 
 class Client:
-    """A client of your own.  Subclass it, and pass the class as `workload=`.
+    """The base class for a custom client. Subclass it, and pass your class as `workload=`.
 
-    Onethrone creates one instance for each worker, and a new one after each operation with an unknown outcome.  All
-    methods of an instance run in one thread.  The attributes are set before `open`.
+    Onethrone creates one instance for each worker, and replaces it after any operation whose outcome is unknown. All
+    methods of an instance run in the same thread. The attributes are set before `open` is called.
     """
 
     port: ClassVar[int | None] = None
-    """The server's port to connect to.  Default: the system's client port."""
+    """The server port to connect to. Default: the system's client port."""
     host: str
-    """The name of this client's server."""
+    """The name of the host that this client connects to."""
     endpoints: Mapping[str, Endpoint]
-    """Those of all servers, by host, for a client that fails over by itself."""
+    """The endpoints of all servers by host name, for a client that handles failover itself."""
     random: random.Random
-    """Seeded from the run's seed."""
+    """A random number generator, seeded from the run's seed."""
     unique: Callable[[], int]
     """Returns 1, 2, 3, and so on.  No two calls in a run return the same number."""
 
     def open(self, endpoint: Endpoint) -> None:
-        """Connect to the server.  If this raises, a new instance tries again.
+        """Connect to the server. If this raises an exception, Onethrone retries with a new instance.
 
         Args:
-            endpoint: Where this process reaches the server.
+            endpoint: The address at which this process can reach the server.
         """
 
     def generate(self) -> tuple[str, Any]:
         """Choose the next operation.
 
         Returns:
-            Its name and its value, such as `("put", self.unique())`.
+            A (name, value) pair, such as `("put", self.unique())`.
         """
-        raise NotImplementedError(f"{type(self).__name__} needs a method generate")
+        raise NotImplementedError(f"{type(self).__name__} must define a generate() method")
 
     def invoke(self, op: Operation) -> None:
-        """Perform the operation once, and assign its result, if it has one, to `op.value`.
+        """Perform the operation once, without retries, and assign its result (if any) to `op.value`.
 
         Args:
-            op: One that `generate` or `final` returned.
+            op: An operation that `generate` or `final` returned.
 
         Raises:
-            OperationFailed: It certainly did not happen.  After any other exception, its outcome is unknown.
+            OperationFailed: The operation certainly did not happen. Any other exception means that its outcome is
+                unknown.
         """
-        raise NotImplementedError(f"{type(self).__name__} needs a method invoke")
+        raise NotImplementedError(f"{type(self).__name__} must define an invoke() method")
 
     def final(self) -> Iterable[tuple[str, Any]]:
-        """Choose the reads to invoke on each server once all faults are healed.  They may be tried again.
+        """Choose the reads to run on each server after all faults are healed. They may be retried.
 
         Returns:
-            The name and the value of each.
+            A (name, value) pair for each read.
         """
         return ()
 
     def close(self) -> None:
-        """Disconnect.  This is also called after `open` has raised.  Its errors are ignored."""
+        """Disconnect. This is called even if `open` raised an exception. Exceptions from it are ignored."""
 
 
 def plain(value: Any, levels: int = LEVELS_MAX) -> Any:
@@ -163,10 +164,13 @@ def plain(value: Any, levels: int = LEVELS_MAX) -> Any:
 def _checked(f: str, value: Any) -> Any:
     """Returns the value as it is recorded.  Raises UsageError."""
     if not (isinstance(f, str) and 0 < len(f) <= NAME_MAX and f.isprintable()):
-        raise UsageError(f"the name of an operation is a short string, such as 'put', not {f!r}")
+        raise UsageError(f"an operation's name must be a short string, such as 'put', not {f!r}")
     value = plain(value)
     if len(msgspec.json.encode(value)) > VALUE_BYTES_MAX:
-        raise UsageError(f"the value of {f!r} is larger than {VALUE_BYTES_MAX >> 20} MiB", remedy="Record a digest.")
+        raise UsageError(
+            f"the value of {f!r} is larger than {VALUE_BYTES_MAX >> 20} MiB",
+            remedy="Record a hash of the value instead.",
+        )
     return value
 
 
@@ -233,7 +237,7 @@ class _Session:
             self.usable = isinstance(error.__cause__, OperationFailed)
             raise error.__cause__ if isinstance(error.__cause__, ClientError) else error from None
         if result is not None and result is not operation:
-            raise UsageError(f"invoke returned a {type(result).__name__}; assign the result to op.value instead")
+            raise UsageError(f"invoke() returned a {type(result).__name__}; assign the result to op.value instead")
 
     def close(self) -> None:
         """Closes the client as soon as its current call has returned."""
@@ -278,8 +282,8 @@ class CustomWorkload(Workload):
         if not self._opened.wait(max(FIRST_OPEN_S, self.options.deadline_s)):
             self._stop.set()
             raise UnusableClients(
-                f"{self.name} opens on no host; on {self.hosts[0]}: {self._problems[self.hosts[0]]}",
-                remedy="No fault was injected. Correct its method open.",
+                f"{self.name} could not connect to any host; on {self.hosts[0]}: {self._problems[self.hosts[0]]}",
+                remedy="No fault was injected. Fix the client's open() method.",
             )
 
     def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
@@ -292,17 +296,17 @@ class CustomWorkload(Workload):
         self._stop.set()
         if hosts and not finished:
             problem = f"on {hosts[0]}: {self._problems[hosts[0]]}"
-            self.errors.append(f"the final operations of {self.name} succeeded on no server; {problem}")
+            self.errors.append(f"the final operations of {self.name} did not succeed on any server; {problem}")
         return {host: self._problems[host] for host in hosts if host not in finished}
 
     def describe(self) -> str:
         counts = [counts for f, counts in self.operations.counts.items() if f.startswith(PREFIX)]
-        return f"your operations: {describe_outcomes(sum(counts, Counter[str]()), 'ok')}"
+        return f"custom operations: {describe_outcomes(sum(counts, Counter[str]()), 'ok')}"
 
     def open(self, worker: Worker) -> _Session:
         hung = [thread for thread in self._threads.get(worker.name, ()) if thread.is_alive()]
         if len(hung) >= HUNG_MAX:
-            raise ClientNotStarted("too many calls hang")
+            raise ClientNotStarted("too many earlier calls are still hanging")
         session = _Session(f"{self.name}-{worker.host}")
         self._threads[worker.name] = [*hung, session.thread]
 
@@ -332,7 +336,7 @@ class CustomWorkload(Workload):
     def _invoke(self, request: Any, deadline_s: float, caller: Caller) -> OpType:
         """Raises UsageError for a mistake in the client."""
         if not (isinstance(request, tuple | list) and len(request) == 2):
-            raise UsageError(f"an operation is a name and a value, such as ('put', 1), not {request!r}")
+            raise UsageError(f"an operation must be a (name, value) pair, such as ('put', 1), not {request!r}")
         try:
             with self.operations.operation(request[0], request[1], caller.host) as operation:
                 caller.client.invoke(operation, deadline_s)

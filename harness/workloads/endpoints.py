@@ -36,7 +36,7 @@ ACCEPT_RETRY_S = 0.1
 
 
 class Endpoint(str):
-    """The address of a server for clients on this machine: a string such as "127.0.0.1:41837".
+    """The address at which clients on this machine reach a server, as a string such as "127.0.0.1:41837".
 
     >>> endpoint = Endpoint("127.0.0.1:41837")
     >>> f"http://{endpoint}", endpoint.host, endpoint.port
@@ -75,7 +75,7 @@ class Forwarder:
         with self._lock:
             if (host, port) not in self._listeners:
                 if len(self._listeners) >= ENDPOINTS_MAX:
-                    raise UsageError(f"a run has at most {ENDPOINTS_MAX} endpoints")
+                    raise UsageError(f"a run can have at most {ENDPOINTS_MAX} endpoints")
                 listener = self._listeners[host, port] = socket.create_server((LOOPBACK, 0), backlog=CONNECTIONS_MAX)
                 threading.Thread(target=self._accept, args=(listener, host, port), daemon=True).start()
             return Endpoint(f"{LOOPBACK}:{self._listeners[host, port].getsockname()[1]}")
@@ -99,7 +99,9 @@ class Forwarder:
             if slots.acquire(blocking=False):
                 threading.Thread(target=self._carry, args=(client, host, port, slots), daemon=True).start()
             else:
-                LOG.warning("%s: port %d has %d connections; one more was reset", host, port, CONNECTIONS_MAX)
+                LOG.warning(
+                    "%s: port %d already has %d connections, so a new connection was reset", host, port, CONNECTIONS_MAX
+                )
                 _reset(client)
 
     def _carry(self, client: socket.socket, host: str, port: int, slots: threading.BoundedSemaphore) -> None:

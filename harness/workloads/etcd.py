@@ -91,7 +91,7 @@ class EtcdSession(ClientSession):
         except ClientError as error:
             if _AUTH_IS_OFF in str(error):
                 return ""
-            raise OperationFailed(f"no login: {error}") from None
+            raise OperationFailed(f"login failed: {error}") from None
 
     def _post(self, endpoint: str, request: Mapping[str, Any], deadline_s: float, token: str = "") -> dict[str, Any]:
         self._check_usable()
@@ -105,12 +105,12 @@ class EtcdSession(ClientSession):
             response.begin()
             text = response.read(RESPONSE_BYTES_MAX)
             if response.length:
-                raise ValueError("the answer is cut off, or too long")
+                raise ValueError("the response is truncated or too long")
             result = json.loads(text)
             if not isinstance(result, dict):
-                raise ValueError("the answer is not an object")
+                raise ValueError("the response is not a JSON object")
             if response.will_close:
-                self._closed_because = "the server ended the connection"
+                self._closed_because = "the server closed the connection"
         except (OSError, EOFError, http.client.HTTPException, ValueError, RecursionError) as error:
             raise self._fail(describe_error(error)) from None
         if response.status == http.client.OK:

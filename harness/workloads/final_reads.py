@@ -142,12 +142,12 @@ class FinalReads:
         if gap is None or gap.values != missing:
             gap = self._gaps[caller.host] = _Gap(missing, time.monotonic())
         first, age_s = min(missing), time.monotonic() - gap.since
-        lacks = f"read_all lacks {plural(len(missing), 'committed value')} (the first is {first})"
+        lacks = f"read_all is missing {plural(len(missing), 'committed value')} (the first is {first})"
         is_found = first not in self._listed and self._can_read(caller, first)
         if is_found:
-            raise OutcomeUnknown(f"{lacks}, but read finds that one; read_all has to list every value")
+            raise OutcomeUnknown(f"{lacks}, but read finds that value; read_all must list every value")
         if is_found is None and not values:
-            raise OutcomeUnknown("read_all lists nothing, and read fails")
+            raise OutcomeUnknown("read_all returned nothing, and read failed")
         if self._marker in values and age_s >= min(SETTLE_S, self._patience_s):
             return
         leader_answered = self._leader not in self._problems or self._leader in self._gaps

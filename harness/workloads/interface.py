@@ -26,7 +26,7 @@ class SocketLike(Protocol):
             data: The bytes, all of which are sent.
 
         Returns:
-            Nothing of use.
+            An unspecified value, which is ignored.
 
         Raises:
             OSError: The connection failed or timed out.
@@ -69,7 +69,7 @@ Connect = Callable[[int], SocketLike]
 
 
 class ClientError(Exception):
-    """A call did not return a result.  Raise one of the two subclasses.
+    """The base class for failed client calls. Raise `OperationFailed` or `OutcomeUnknown` instead.
 
     Args:
         message: What went wrong.  It goes into the op's `error` field.
@@ -82,19 +82,19 @@ class ClientError(Exception):
 
 
 class OperationFailed(ClientError):
-    """The operation certainly did not happen: Jepsen's `fail`.  If in doubt, raise `OutcomeUnknown`."""
+    """The operation certainly did not happen (Jepsen's `fail`). If unsure, raise `OutcomeUnknown`."""
 
 
 class ClientNotStarted(OperationFailed):
-    """There is no session, because the client itself does not work.  A run is refused if that is so on every host."""
+    """The client itself is broken, so it has no session. If this happens on every host, the run stops."""
 
 
 class OutcomeUnknown(ClientError):
-    """The operation may or may not have happened: Jepsen's `info`.  The session is not used again."""
+    """The operation may or may not have happened (Jepsen's `info`). The session is not used again."""
 
 
 class RegisterClient(Protocol):
-    """One session on one server."""
+    """A client session on one server."""
 
     @property
     def usable(self) -> bool:
@@ -112,10 +112,12 @@ class RegisterClient(Protocol):
         """
 
     def read(self, value: int) -> int | None:
-        """Look up a value on this server.  A missing value can be a stale read, so raise for every error.
+        """Look up a value on this server.
+
+        A missing value may count as a stale read, so raise an exception for every error instead of returning None.
 
         Args:
-            value: A value that some client has tried to write, or 0, which nobody writes.
+            value: A value that some client has tried to write, or 0, which is never written.
 
         Returns:
             The value, or None if this server does not have it.
@@ -131,7 +133,7 @@ class RegisterClient(Protocol):
             deadline_s: Maximum seconds to wait.  It replaces the session's deadline.
 
         Returns:
-            The values, in any order.  One that is listed twice counts as written twice.
+            The values, in any order.  A value that is listed twice counts as written twice.
 
         Raises:
             ClientError: There was no complete response.
@@ -145,17 +147,18 @@ class RegisterClient(Protocol):
 
 
 class ListClient(RegisterClient, Protocol):
-    """A session of a system that claims `linearizable`."""
+    """A client session for a system that guarantees `linearizable`."""
 
     def append(self, key: int, value: int) -> Iterable[int]:
-        """Add a value to the end of a list, atomically.  You may read the list, and write it by compare-and-set.
+        """Atomically append a value to a list. You may implement this as a read and a compare-and-set.
 
         Args:
             key: Names the list, which is empty at first.  `read_all` does not list its values.
             value: A positive integer that no client has appended before.  With 0, only read the list, as `read` would.
 
         Returns:
-            The list in its order, with the new value.  After an append, it may be empty if the system does not show it.
+            The list in order, including the new value. After an append, it may be empty if the system does not return
+            the list.
 
         Raises:
             OperationFailed: The value was certainly not appended, as when the compare-and-set found another list.
@@ -171,7 +174,8 @@ class Clients(Protocol):
 
         Args:
             connect: Opens a connection to a port of the server's host.
-            deadline_s: Maximum seconds for each call of the session.  A reader's is long, and `abort` ends its calls.
+            deadline_s: Maximum seconds for each call of the session.  Readers get a long timeout, and are interrupted
+                with `abort`.
 
         Returns:
             The new session.
@@ -183,10 +187,10 @@ class Clients(Protocol):
 
 
 class Application(NamedTuple):
-    """A client that writes the way that an application would: through a proxy, or wherever the Sentinels send it.
+    """A client that writes the way an application would: through a proxy, or by asking the Sentinels.
 
     Attributes:
-        via: What the history and the verdict call that way, such as "haproxy:5000".
+        via: The name of that route in the history and the verdict, such as "haproxy:5000".
         sessions: Opens a session from a server's host.  Only its `write` is used.
     """
 
@@ -204,7 +208,7 @@ class Application(NamedTuple):
 
 
 class BurstLimits(NamedTuple):
-    """The most that bursts ask of a client: sessions on one server, and writes a second."""
+    """The maximum load that a burst puts on a client: sessions per server, and writes per second."""
 
     sessions: int = 150
     rate_per_s: float = 300.0

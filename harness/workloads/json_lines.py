@@ -41,7 +41,7 @@ class JsonLinesRegisters(ClientSession):
     def read_all(self, deadline_s: float) -> list[int]:
         values = self.call("read_all", 1, deadline_s)
         if not isinstance(values, list) or not all(type(value) is int for value in values):
-            raise self._fail("the answer is not a list of numbers")
+            raise self._fail("the response is not a list of numbers")
         return values
 
     def call(self, operation: str, value: int | str, deadline_s: float) -> Any:

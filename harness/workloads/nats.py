@@ -50,7 +50,7 @@ class NatsClients:
             )
         except (OSError, EOFError, NatsError) as error:
             disconnect(connection)
-            raise OperationFailed(f"no session: {describe_error(error)}") from None
+            raise OperationFailed(f"could not open a session: {describe_error(error)}") from None
 
 
 class NatsRegisters(ClientSession):

@@ -82,7 +82,7 @@ class NatsSession:
         except (ValueError, RecursionError):
             response = None
         if not isinstance(response, dict):
-            raise NatsError(f"{subject}: the answer is not a JSON object")
+            raise NatsError(f"{subject}: the response is not a JSON object")
         return response
 
     def messages(self, subject: str) -> Iterator[tuple[str, bytes]]:
@@ -103,7 +103,7 @@ class NatsSession:
         while True:
             while b"\r\n" not in self._unread:
                 if len(self._unread) > LINE_MAX_BYTES:
-                    raise NatsError(f"a line of more than {LINE_MAX_BYTES} bytes")
+                    raise NatsError(f"the server sent a line longer than {LINE_MAX_BYTES} bytes")
                 self._receive()
             line, _, self._unread = self._unread.partition(b"\r\n")
             if line == b"PING":
@@ -122,7 +122,7 @@ class NatsSession:
                 break
         head, size = int(fields[-2]) if kind == b"HMSG" else 0, int(fields[-1])
         if not 0 <= head <= size <= MESSAGE_MAX_BYTES:
-            raise NatsError(f"a message of {size} bytes")
+            raise NatsError(f"invalid message size: {size} bytes")
         try:
             while len(self._unread) < size + 2:
                 self._receive()
@@ -136,7 +136,7 @@ class NatsSession:
         self._connection.settimeout(self._remaining_s())
         data = self._connection.recv(1 << 16)
         if not data:
-            raise NatsError("the server ended the connection")
+            raise NatsError("the server closed the connection")
         self._unread += data
 
     def _remaining_s(self) -> float:

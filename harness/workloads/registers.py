@@ -186,8 +186,8 @@ class RegisterWorkload(Workload):
             waited_s = time.monotonic() - started
             if all(isinstance(error, ClientNotStarted) for error in errors) and waited_s >= CLIENT_RETRY_S:
                 raise UnusableClients(
-                    f"the client starts on no host; on {self.hosts[0]}: {errors[0]}",
-                    remedy="No fault was injected. Correct the client, and try it with `onethrone system check`.",
+                    f"the client did not start on any host; on {self.hosts[0]}: {errors[0]}",
+                    remedy="No fault was injected. Fix the client, and test it with `onethrone system check`.",
                 )
             time.sleep(RECONNECT_PAUSE_S)
 

@@ -110,10 +110,10 @@ class ZooKeeperClient(ClientSession):
                 )
             _, client.session_timeout_ms, client.session, _ = struct.unpack_from(">iiqi", reply)
             if client.session_timeout_ms <= 0:
-                raise OutcomeUnknown("the server refused the session (time-out 0)")
+                raise OutcomeUnknown("the server refused the session (timeout 0)")
         except ClientError as error:
             client.abort()
-            raise OperationFailed(f"no session: {error}") from error
+            raise OperationFailed(f"could not open a session: {error}") from error
         except BaseException:
             client.abort()
             raise
@@ -164,7 +164,7 @@ class ZooKeeperClient(ClientSession):
 
     def _stat(self, reply: bytes) -> ZnodeStat:
         if len(reply) < 36:
-            raise self._fail(f"a stat of {len(reply)} bytes")
+            raise self._fail(f"the node's stat is too short ({len(reply)} bytes)")
         czxid, mzxid, _, _, version = struct.unpack_from(">qqqqi", reply)
         return ZnodeStat(czxid, mzxid, version)
 
@@ -178,7 +178,7 @@ class ZooKeeperClient(ClientSession):
                 name, offset = _read_buffer(reply, offset)
                 names.append(name.decode())
         except (struct.error, ValueError) as error:
-            raise self._fail(f"a list of children that cannot be read: {error}") from None
+            raise self._fail(f"cannot parse the list of children: {error}") from None
         return names
 
     def sync(self, path: str, deadline_s: float | None = None) -> None:
@@ -219,12 +219,12 @@ class ZooKeeperClient(ClientSession):
         while True:
             reply = self._receive(deadline)
             if len(reply) < 16:
-                raise self._fail(f"a reply of {len(reply)} bytes; a header has 16")
+                raise self._fail(f"the reply has only {len(reply)} bytes, but a header needs 16")
             reply_xid, zxid, code = struct.unpack_from(">iqi", reply)
             if reply_xid == xid:
                 break
             if reply_xid not in (PING_XID, WATCH_XID):
-                raise self._fail(f"a reply to request {reply_xid} while {xid} was open")
+                raise self._fail(f"received a reply to request {reply_xid} while waiting for request {xid}")
         if zxid > 0:
             self.last_zxid = zxid
         if code == OK:
@@ -244,7 +244,7 @@ class ZooKeeperClient(ClientSession):
     def _receive(self, deadline: float) -> bytes:
         (length,) = struct.unpack(">i", self._receive_exactly(4, deadline))
         if not 0 <= length <= REPLY_BYTES_MAX:
-            raise self._fail(f"a packet of {length} bytes was announced")
+            raise self._fail(f"invalid packet length: {length} bytes")
         return self._receive_exactly(length, deadline)
 
     def _receive_exactly(self, count: int, deadline: float) -> bytes:
@@ -268,7 +268,7 @@ class ZooKeeperClient(ClientSession):
         try:
             return _read_buffer(reply, 0)[0]
         except (struct.error, ValueError) as error:
-            raise self._fail(f"an answer that cannot be read: {error}") from None
+            raise self._fail(f"cannot parse the reply: {error}") from None
 
 
 def _string(text: str) -> bytes:
@@ -284,7 +284,7 @@ def _read_buffer(reply: bytes, offset: int) -> tuple[bytes, int]:
     if length == -1:
         return b"", offset + 4
     if length < 0 or offset + 4 + length > len(reply):
-        raise ValueError(f"a buffer of {length} bytes at {offset} in a reply of {len(reply)}")
+        raise ValueError(f"invalid buffer length {length} at offset {offset} in a reply of {len(reply)} bytes")
     return reply[offset + 4 : offset + 4 + length], offset + 4 + length
 
 

@@ -63,14 +63,14 @@ def _module(name: str, module: str, builds_on: str = "nft") -> Backend:
 
 NFT = _network(
     "nft",
-    "Install nftables on the host (Debian: apt-get install nftables), and see that root may use it.",
+    "Install nftables on the host (Debian: apt-get install nftables), and make sure that root can use it.",
     builds_on="",
 )
 NUMGEN = _module("numgen", "nft_numgen")
 LIMIT = _module("limit", "nft_limit")
 REJECT = _module("reject", "nft_reject_inet")
 DUP = _module("dup", "nft_dup_ipv4", builds_on="numgen")
-TBF = _network("tbf", "The host's kernel needs the module sch_tbf (modprobe sch_tbf), and the host iproute2.")
+TBF = _network("tbf", "The host's kernel needs the module sch_tbf (modprobe sch_tbf), and iproute2 must be installed.")
 NETEM = _network(
     "netem",
     "The host's kernel needs the module sch_netem (Debian: linux-image-amd64; modprobe sch_netem).",
@@ -84,8 +84,8 @@ FRAMES = Backend("frames", privilege="NET_RAW", builds_on="tbf", common=True, ne
 
 RESOLVER = Backend(
     "resolver",
-    test="test -d /run/onethrone-dns && getent hosts n1.lab.internal || { echo 'not a host of a lab' >&2; exit 1; }",
-    remedy="Use the hosts of a lab (--hosts lab:5).",
+    test="test -d /run/onethrone-dns && getent hosts n1.lab.internal || { echo 'not a lab host' >&2; exit 1; }",
+    remedy="Use lab hosts (--hosts lab:5).",
 )
 
 VDSO = Backend("vdso", remedy="Use hosts with x86-64 and a vDSO.", privilege="SYS_PTRACE", common=True, at_start=True)
@@ -100,7 +100,7 @@ MOUNT = Backend(
 )
 SECCOMP = Backend(
     "seccomp",
-    remedy="The host needs Linux 5.8 or later, on x86-64 or arm64, and no sandbox that traps system calls itself.",
+    remedy="The host needs Linux 5.8 or later on x86-64 or arm64, outside any sandbox that intercepts system calls.",
     common=True,
     at_start=True,
 )

@@ -27,13 +27,13 @@ _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE
 class ServerClockFault(OnServers):
     name = "clock"
     noun = "clock skew"
-    doc = "The server's clocks jump ahead, drift, freeze, or strobe (stop and jump in turn)."
+    doc = "The server's clocks jump ahead, drift, freeze, or strobe (repeatedly stop, then catch up)."
     backends = (VDSO,)
     params = {
-        "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
-        "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),
-        "rate": Param("skew: its seconds to a true second", 0.5, 10, optional=True),
-        "period_ms": Param("strobe: how long it stops before it leaps", 10, 10_000, optional=True),
+        "change": Param("how the clock changes", choices=(JUMP, SKEW, STROBE, FREEZE)),
+        "offset_ms": Param("for jump, how far the clock jumps ahead", 1, 86_400_000, optional=True),
+        "rate": Param("for skew, clock seconds per real second", 0.5, 10, optional=True),
+        "period_ms": Param("for strobe, how long the clock stops before it catches up", 10, 10_000, optional=True),
     }
     effect = "clock"
     deposing = (FaultTemplate(name, "leader", variant=FREEZE),)
@@ -51,16 +51,16 @@ class ServerClockFault(OnServers):
         DefaultUse.ALWAYS & ~DefaultUse.CANDIDATES
     )  # whether it works on a candidate shows only once that runs
     simulation = "ClockFault"
-    not_attached = "the server was not started with a clock that can be skewed"
+    not_attached = "a server's clock can only be skewed if Onethrone starts the server"
 
     def check_params(self, fault: Fault) -> None:
         change = fault.params["change"]
         needed = _PARAM_OF_CHANGE[change]
         extra = set(fault.params) - {"change", needed}
         if extra:
-            raise FaultError("params", f"a {change} of a clock has no {sorted(extra)[0]}")
+            raise FaultError("params", f"a clock {change} does not take the parameter {sorted(extra)[0]}")
         if needed and needed not in fault.params:
-            raise FaultError("params", f"a {change} of a clock needs {needed}")
+            raise FaultError("params", f"a clock {change} needs the parameter {needed}")
 
     def size(self, params: Params) -> dict[str, float] | None:
         if params["change"] == STROBE:
@@ -82,7 +82,7 @@ class ServerClockFault(OnServers):
         if "backend" not in evidence:
             return ""
         lead_s, rate = evidence["lead_ms"] / 1000, evidence["rate"]
-        return f"it read {lead_s:+.3f} s, and ran at the rate {rate:.2f} ({evidence['backend']})"
+        return f"the clock was off by {lead_s:+.3f} s and ran at {rate:.2f}x speed ({evidence['backend']})"
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         many = len(hosts) > 1

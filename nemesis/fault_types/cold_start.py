@@ -33,12 +33,12 @@ class ColdStart(OnServers):
     name = "cold-start"
     noun = "cold start"
     doc = (
-        "All targets are down at once. They restart together, or in turn, or one with a stale disk starts late. For a"
-        " stale voter, the new leader is killed just before that."
+        "All targets are down at the same time. They restart together, one by one, or with one out-of-date server"
+        " starting late. With `stale-voter`, the new leader is killed just before the late server starts."
     )
     params = {
-        "start": Param("how they start", choices=(TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER)),
-        "how": Param("how they end; by default a kill", choices=("kill", "stop"), optional=True),
+        "start": Param("how the servers restart", choices=(TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER)),
+        "how": Param("how the servers are shut down; default: kill", choices=("kill", "stop"), optional=True),
     }
     effect = "down"
     usual_targets = "all"
@@ -54,7 +54,7 @@ class ColdStart(OnServers):
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:
-            raise FaultError("for_s", f"a {self.name} has to end")
+            raise FaultError("for_s", f"{self.name} needs a duration")
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         if begins and value.get("how") == "stop":

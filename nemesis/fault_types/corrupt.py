@@ -12,7 +12,7 @@ class Corrupt(AtSender):
     name = "corrupt"
     noun = "packet corruption"
     link_state = "corrupting packets"
-    doc = "Packets have a bit flipped at random."
+    doc = "Random packets are corrupted by flipping one bit."
     backends = (NETEM, DELAY_LINE)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "random", "isolate"),)

@@ -21,10 +21,10 @@ class CpuThrottle(OnServers):
     name = "cpu-throttle"
     noun = "CPU throttling"
     synonyms = ("cpu", "throttle")
-    doc = "The server runs for only a share of each period, as under a CPU limit."
+    doc = "The server runs for only part of each period, as under a CPU limit."
     params = {
-        "percent": Param("the share of the time in which it runs", 1, 99),
-        "period_ms": Param(f"the length of one period; {PERIOD_MS} by default", 50, 60_000, optional=True),
+        "percent": Param("percentage of the time that the server may run", 1, 99),
+        "period_ms": Param(f"length of one period; default: {PERIOD_MS}", 50, 60_000, optional=True),
     }
     effect = "cpu"
     others = (
@@ -51,4 +51,7 @@ class CpuThrottle(OnServers):
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
         if "ran_percent" not in evidence:
             return ""
-        return f"it ran {evidence['ran_percent']:.1f} % of the time, with stops of up to {evidence['stop_ms']:.0f} ms"
+        return (
+            f"the server ran {evidence['ran_percent']:.1f} % of the time, "
+            f"with pauses of up to {evidence['stop_ms']:.0f} ms"
+        )

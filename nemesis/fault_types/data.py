@@ -14,7 +14,7 @@ from onethrone.nemesis.fault_types.interface import Effects, Fault, FaultError, 
 from onethrone.nemesis.formatting import count
 
 FILE = Param(
-    "a name or path in the data directory, with `*` for any text; by default a recent file",
+    "a file name or path in the data directory, with `*` as a wildcard; default: a recently modified file",
     text=r"[^\x00-\x1f]{1,200}",
     optional=True,
 )
@@ -34,12 +34,12 @@ class DataFault(OnServers):
     backends = (DATA_DIR,)
     effect = "down"
     conflicts = {
-        "power-cut": "a power cut would take the changed data, or the copy of the good data",
-        **dict.fromkeys(("disk-full", "disk-slow", "disk-failing"), "data can be changed only on a disk that works"),
+        "power-cut": "a power cut could lose the modified data, or the backup of the intact data",
+        **dict.fromkeys(("disk-full", "disk-slow", "disk-failing"), "data faults need a working disk"),
     }
-    not_attached = "the data of an attached server is never changed"
+    not_attached = "Onethrone never modifies the data of an attached server"
     hits_services = False
-    stop_verbs = ("is started again on that data", "are started again on that data")
+    stop_verbs = ("is restarted with the modified data", "are restarted with the modified data")
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"down": list(hosts)}, {"data": list(hosts)}]
@@ -59,7 +59,7 @@ class Wipe(DataFault):
     alone = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and loses all its data", "are killed and lose all their data")
-    stop_verbs = ("is started again without data", "are started again without data")
+    stop_verbs = ("is restarted without data", "are restarted without data")
     simulation = "Wipe"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
@@ -70,28 +70,33 @@ class Restore(DataFault):
     name = "restore"
     doc = "The server is killed, and restarts with an earlier copy of its data."
     backends = (DATA_COPY,)
-    params = {COPY_AT: Param("when to make the copy; by default as the schedule begins", 0, 1e7, optional=True)}
+    params = {COPY_AT: Param("when to take the copy; default: at the start of the schedule", 0, 1e7, optional=True)}
     alone = _templates(name)
     request = {"do": "data", "change": name}
-    start_verbs = ("is killed and gets an earlier copy of its data", "are killed and get earlier copies of their data")
+    start_verbs = ("is killed and restored from an old backup", "are killed and restored from old backups")
     simulation = "Restore"
 
     def check_params(self, fault: Fault) -> None:
         copy_at_s = fault.params.get(COPY_AT, 0)
         if copy_at_s and copy_at_s >= fault.at_s:
-            raise FaultError("params.copy_at_s", f"{copy_at_s:g} s is not before the fault, at {fault.at_s:g} s")
+            raise FaultError(
+                "params.copy_at_s",
+                f"the copy must be taken before the fault starts at {fault.at_s:g} s, not at {copy_at_s:g} s",
+            )
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        return f"{count(evidence['changed_files'], 'file')} set back by {evidence['copy_age_s']:.1f} s"
+        return f"{count(evidence['changed_files'], 'file')} rolled back by {evidence['copy_age_s']:.1f} s"
 
 
 class Truncate(DataFault):
     name = "truncate"
     noun = "file truncation"
-    doc = "The server is killed, and restarts with one of its files cut short."
+    doc = "The server is killed, and restarts with one of its files truncated."
     params = {
         "file": FILE,
-        "bytes": Param("how much content it loses; by default up to 4096", 1, SIZE_MAX, optional=True, whole=True),
+        "bytes": Param(
+            "how many bytes to remove from the end; default: up to 4096", 1, SIZE_MAX, optional=True, whole=True
+        ),
     }
     alone = _templates(name)
     request = {"do": "data", "change": name}
@@ -108,8 +113,14 @@ class BitFlip(DataFault):
     doc = "The server is killed, and restarts with one bit of a file flipped."
     params = {
         "file": FILE,
-        "offset": Param("which byte; below 0, counted from the end", -SIZE_MAX, SIZE_MAX, optional=True, whole=True),
-        "bit": Param("which bit of that byte; 0 is the lowest", 0, 7, optional=True, whole=True),
+        "offset": Param(
+            "which byte to change; a negative offset counts from the end",
+            -SIZE_MAX,
+            SIZE_MAX,
+            optional=True,
+            whole=True,
+        ),
+        "bit": Param("which bit of that byte to flip; 0 is the least significant", 0, 7, optional=True, whole=True),
     }
     alone = _templates(name)
     request = {"do": "data", "change": name}

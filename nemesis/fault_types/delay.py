@@ -22,9 +22,9 @@ class Delay(AtSender):
     name = "delay"
     noun = "packet delay"
     link_state = "delaying packets"
-    doc = "Packets arrive late. With jitter, they may overtake each other."
+    doc = "Packets arrive late. With jitter, they may also arrive out of order."
     backends = (NETEM, DELAY_LINE)
-    params = {"delay_ms": DELAY_MS, "jitter_ms": Param("its variation", 0, 60_000, optional=True)}
+    params = {"delay_ms": DELAY_MS, "jitter_ms": Param("random variation of the delay", 0, 60_000, optional=True)}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 10
     default_use = DefaultUse.ALWAYS

@@ -13,7 +13,7 @@ from onethrone.nemesis.formatting import describe_syncs
 class DiskFailing(OnServers):
     name = "disk-failing"
     noun = "failing disk"
-    doc = "Each sync, such as fsync, fails with an I/O error. A server that exits restarts at the end."
+    doc = "Each sync, such as fsync, fails with an I/O error. If the server exits, it is restarted when the fault ends."
     backends = (SECCOMP,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
@@ -22,7 +22,7 @@ class DiskFailing(OnServers):
     start_verbs = ("cannot write to its disk", "cannot write to their disks")
     stop_verbs = ("can write to its disk again", "can write to their disks again")
     simulation = "FailingDisk"
-    not_attached = "its syncs can fail only if the run starts it"
+    not_attached = "a server's disk syncs can only be made to fail if Onethrone starts the server"
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
         return describe_syncs(evidence, "failed")

@@ -9,15 +9,15 @@ from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, O
 class DiskFull(OnServers):
     name = "disk-full"
     noun = "full disk"
-    doc = "The server's data is on a small mount that is full. A server that exits restarts at the end."
+    doc = "The server's data volume runs out of space. If the server exits, it is restarted when the fault ends."
     backends = (MOUNT,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
     style = "down"
     request = {"do": "fill"}
-    start_verbs = ("has no space on its disk", "have no space on their disks")
-    stop_verbs = ("has space again", "have space again")
+    start_verbs = ("runs out of disk space", "run out of disk space")
+    stop_verbs = ("has free disk space again", "have free disk space again")
     default_use = DefaultUse.SWARM  # a run on hosts with it keeps all data in memory, not on the disk that users have
     simulation = "FullDisk"
-    not_attached = "the server's data is on its host's own disk, which is never filled"
+    not_attached = "the server's data is on the host's real disk, which Onethrone never fills"
     hits_services = False

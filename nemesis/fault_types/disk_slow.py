@@ -16,9 +16,9 @@ _DELAY_RANGES_MS = {"slow": (20, 300), "very slow": (500, 3000)}
 class DiskSlow(OnServers):
     name = "disk-slow"
     noun = "slow disk"
-    doc = "Each sync, such as fsync, takes longer. A delay longer than the fault makes it hang until the end."
+    doc = "Each sync, such as fsync, takes longer. If the delay is longer than the fault, syncs hang until it ends."
     backends = (SECCOMP,)
-    params = {"delay_ms": Param("how much longer", 1, 600_000)}
+    params = {"delay_ms": Param("extra time for each sync", 1, 600_000)}
     effect = "disk"
     others = (
         FaultTemplate(name, "leader", variant="slow"),
@@ -32,7 +32,7 @@ class DiskSlow(OnServers):
     stop_verbs = ("has a fast disk again", "have fast disks again")
     default_use = DefaultUse.SERVERS | DefaultUse.STORES
     simulation = "SlowDisk"
-    not_attached = "its syncs can be held only if the run starts it"
+    not_attached = "a server's disk syncs can only be delayed if Onethrone starts the server"
 
     def size(self, params: Params) -> dict[str, float] | None:
         return {"delay_s": params["delay_ms"] / 1000}
@@ -41,4 +41,4 @@ class DiskSlow(OnServers):
         return {"delay_ms": log_uniform(rng, *_DELAY_RANGES_MS[variant or "slow"])}
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
-        return describe_syncs(evidence, "held")
+        return describe_syncs(evidence, "delayed")

@@ -35,11 +35,11 @@ SLOW, STALE, SWAP = "slow", "stale", "swap"
 NAMED_MAX = 3
 """Maximum number of names in a sentence."""
 _OUTCOMES = {
-    "nxdomain": 'get "no such name"',
-    "servfail": "get a server failure",
-    "timeout": "get no answer",
+    "nxdomain": "return NXDOMAIN",
+    "servfail": "return SERVFAIL",
+    "timeout": "time out",
     SLOW: "are slow",
-    STALE: "get a stale address",
+    STALE: "return a stale address",
 }
 ANSWERS = tuple(_OUTCOMES)
 
@@ -48,14 +48,18 @@ class Dns(OnServers):
     name = "dns"
     noun = "DNS fault"
     synonyms = ("nxdomain", "servfail", "resolver")
-    doc = "Lookups of names fail on the targets, or get a slow or stale answer."
+    doc = "DNS lookups on the targets fail, are slow, or return a stale address."
     backends = (RESOLVER,)
     params = {
-        "answer": Param("what a lookup gets", choices=ANSWERS),
-        "names": Param("whose names, as a target; by default all, its own too", optional=True, target=True),
-        "delay_s": Param("how late a slow answer is", 0.001, 600, optional=True),
+        "answer": Param("how lookups are answered", choices=ANSWERS),
+        "names": Param(
+            "a target that selects the affected names; default: all names, including the host's own",
+            optional=True,
+            target=True,
+        ),
+        "delay_s": Param("the delay of a slow answer", 0.001, 600, optional=True),
         "address": Param(
-            "what a stale answer gives; by default unused",
+            "the address in a stale answer; default: unused",
             choices=("unused", SWAP),
             optional=True,
         ),
@@ -68,15 +72,15 @@ class Dns(OnServers):
     request = {"do": "dns"}
     simulation = "DnsFault"
     starts_on_host = False
-    not_attached = "its resolver is not ours"
+    not_attached = "Onethrone does not control the DNS resolver of an attached server"
 
     def check_params(self, fault: Fault) -> None:
         answer = fault.params["answer"]
         if answer == SLOW and "delay_s" not in fault.params:
-            raise FaultError("params", f"a slow answer needs delay_s ({self.params['delay_s'].doc})")
+            raise FaultError("params", f"a slow answer needs the parameter delay_s ({self.params['delay_s'].doc})")
         for name, needed in (("delay_s", SLOW), ("address", STALE)):
             if name in fault.params and answer != needed:
-                raise FaultError(f"params.{name}", f'it applies only to answer = "{needed}"')
+                raise FaultError(f"params.{name}", f'this parameter only applies to answer = "{needed}"')
 
     def simulation_of(self, params: Params) -> str:
         return "" if params.get("address") == SWAP else self.simulation
@@ -117,19 +121,19 @@ class Dns(OnServers):
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         if not begins:
-            return f"names are right again on {join_names(hosts)}"
+            return f"DNS works again on {join_names(hosts)}"
         lookups = value.get("lookups") or {}
         names, owners = list(lookups.get("names", ())), [own for own in lookups.get("owners", {}).values() if own]
         outcome = _OUTCOMES.get(lookups.get("answer", ""), "fail")
         if lookups.get("delay_s"):
             outcome = f"take {lookups['delay_s']:g} s"
         elif 0 < len(owners) <= NAMED_MAX:
-            outcome = f"lead to {join_names(owners)}"
+            outcome = f"resolve to {join_names(owners)}"
         which = join_names(names) if 0 < len(names) <= NAMED_MAX else f"{len(names)} names" if names else "names"
-        return f"lookups of {which} on {join_names(hosts)} {outcome}"
+        return f"DNS lookups of {which} on {join_names(hosts)} {outcome}"
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
-        return f"it met {count(evidence['lookups'], 'lookup') if evidence['lookups'] else 'no lookup'}"
+        return f"{count(evidence['lookups'], 'lookup') if evidence['lookups'] else 'no lookups'} affected"
 
 
 def stale_addresses(params: Params, named: Sequence[str], addresses: Mapping[str, Sequence[str]]) -> dict[str, str]:

@@ -12,7 +12,7 @@ class Duplicate(AtSender):
     name = "duplicate"
     noun = "packet duplication"
     link_state = "duplicating packets"
-    doc = "Packets are delivered twice at random."
+    doc = "Random packets are delivered twice."
     backends = (DUP,)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"),)

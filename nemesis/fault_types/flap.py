@@ -22,8 +22,8 @@ class Flap(OnLinks):
     link_state = "flapping"
     doc = "A partition that comes and goes."
     params = {
-        "cut_ms": Param("how long the links are cut each time", 10, 60_000),
-        "whole_ms": Param("how long they work in between", 10, 60_000),
+        "cut_ms": Param("how long each partition lasts", 10, 60_000),
+        "whole_ms": Param("how long the links work between partitions", 10, 60_000),
     }
     others = (
         FaultTemplate(name, "leader", "link"),

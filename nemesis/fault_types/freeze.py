@@ -9,14 +9,14 @@ from onethrone.nemesis.fault_types.interface import POWER_COMMAND, DefaultUse, F
 class Freeze(OnServers):
     name = "freeze"
     noun = "host freeze"
-    doc = "The whole host is suspended, like a migrating virtual machine."
+    doc = "The whole host is suspended, like a virtual machine during a migration."
     backends = (FREEZE,)
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "minority"))
     permanent = (FaultTemplate(name, ""),)
     request = {"do": "freeze", "by": POWER_COMMAND}
-    start_verbs = ("is frozen with its host", "are frozen with their hosts")
+    start_verbs = ("is frozen along with its host", "are frozen along with their hosts")
     stop_verbs = ("resumes", "resume")
     default_use = DefaultUse.SWARM_DEPOSING
     simulation = "Pause"

@@ -9,14 +9,14 @@ from onethrone.nemesis.fault_types.interface import AtSender, DefaultUse, FaultT
 class Hold(AtSender):
     name = "hold"
     noun = "network stall"
-    doc = "Packets are held, and all arrive at the end, as if a switch had stalled."
+    doc = "Packets are held back and all delivered when the fault ends, as if a switch had stalled."
     backends = (FRAMES,)
     others = (
         FaultTemplate(name, "", "shatter"),
         FaultTemplate(name, "leader", "isolate"),
         FaultTemplate(name, "leader", "mute"),
     )
-    link_state = "held up"
-    healed_state = "flowing again"
+    link_state = "stalled"
+    healed_state = "working again"
     default_use = DefaultUse.ALWAYS
     simulation = "HeldLinks"

@@ -25,9 +25,11 @@ class HostClockFault(OnServers):
     doc = "The whole host's wall clock jumps or drifts."
     backends = (HOST_CLOCK,)
     params = {
-        "change": Param("what happens to it", choices=(JUMP, DRIFT)),
-        "offset_ms": Param("jump: how far ahead; below 0, back", -86_400_000, 86_400_000, optional=True),
-        "rate": Param("drift: its seconds to a true second", 0.5, 2, optional=True),
+        "change": Param("how the clock changes", choices=(JUMP, DRIFT)),
+        "offset_ms": Param(
+            "for jump, how far the clock jumps; negative values jump back", -86_400_000, 86_400_000, optional=True
+        ),
+        "rate": Param("for drift, clock seconds per real second", 0.5, 2, optional=True),
     }
     effect = "clock"
     others = (
@@ -37,16 +39,20 @@ class HostClockFault(OnServers):
         FaultTemplate(name, "leader", variant="fast"),
         FaultTemplate(name, "minority", variant="slow"),
     )
-    conflicts = {"clock": "a server's clock is skewed against that of its host, which has to be right"}
+    conflicts = {
+        "clock": "`clock` skews a server's clock relative to the host's clock, so the host's clock must be correct"
+    }
     request = {"do": "host-clock"}
     start_verbs = ("has a wrong host clock", "have wrong host clocks")
-    stop_verbs = ("has the right time again", "have the right time again")
+    stop_verbs = ("has the correct time again", "have the correct time again")
     simulation = "HostClockFault"
 
     def check_params(self, fault: Fault) -> None:
         change = fault.params["change"]
         if set(fault.params) != {"change", _PARAM_OF_CHANGE[change]}:
-            raise FaultError("params", f"a {change} of a host's clock needs {_PARAM_OF_CHANGE[change]}, and no more")
+            raise FaultError(
+                "params", f"a host clock {change} needs {_PARAM_OF_CHANGE[change]}, and takes no other parameter"
+            )
 
     def size(self, params: Params) -> dict[str, float] | None:
         if params["change"] == JUMP:

@@ -13,7 +13,7 @@ from onethrone.nemesis.formatting import count
 class HostKill(OnServers):
     name = "host-kill"
     noun = "host crash"
-    doc = "The server is killed, and its host falls silent, without a TCP reset."
+    doc = "The server is killed and its host stops responding, so peers get no TCP reset."
     backends = (NFT,)
     effect = "down"
     deposing = (FaultTemplate(name, "leader"),)
@@ -21,7 +21,7 @@ class HostKill(OnServers):
     permanent = (FaultTemplate(name, ""),)
     simplicity = 4
     request = {"do": "kill", "how": "kill", "isolate": True}
-    start_verbs = ("dies with its host", "die with their hosts")
+    start_verbs = ("goes down in a host crash", "go down in a host crash")
     default_use = DefaultUse.ALWAYS
     simulation = "HostKill"
     synonyms = ("reboot",)
@@ -35,4 +35,7 @@ def describe_connections_left(evidence: Mapping[str, Any]) -> str:
     if "connections_left" not in evidence:
         return ""
     connections = count(evidence["connections_left"], "old connection")
-    return f"unlike a rebooted machine, it may still close {connections}, because its kernel cannot drop them"
+    return (
+        f"unlike after a real reboot, peers may still see {connections} being closed, "
+        "because this kernel cannot discard connections silently"
+    )

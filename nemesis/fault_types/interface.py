@@ -183,7 +183,7 @@ class Param(NamedTuple):
 
 
 PROCESS = "process"
-PORT = Param("only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
+PORT = Param("affect only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
 
 
 class FaultTemplate(NamedTuple):
@@ -321,7 +321,10 @@ class FaultType:
         Args:
             capabilities: As for `backend_on`.
         """
-        reasons = [capabilities.get(backend.name, f"nothing is known of {backend.name}") for backend in self.backends]
+        reasons = [
+            capabilities.get(backend.name, f"the host did not report whether it supports {backend.name}")
+            for backend in self.backends
+        ]
         return "; ".join(dict.fromkeys(reasons)) if all(reasons) else ""
 
     def simulation_of(self, params: Params) -> str:
@@ -332,13 +335,13 @@ class FaultType:
         """What is missing or wrong in this kind's declaration."""
         yield from (f"it has no `{name}`" for name in ("name", "doc", "effect", "request") if not hasattr(self, name))
         if getattr(self, "effect", "-") not in (*EFFECTS, "-"):
-            yield f"there is no effect {self.effect!r}; there are: {', '.join(EFFECTS)}, and '-' for none"
+            yield f"unknown effect {self.effect!r}; use one of {', '.join(EFFECTS)}, or '-' for no effect"
         if hasattr(self, "request") and "do" not in self.request:
             yield "its `request` has no `do`, the name of an action"
         if self.backends and all(backend.is_prepared for backend in self.backends) and not self.not_attached:
-            yield "it has no `not_attached`, although only a server that the run starts can be prepared for it"
+            yield "it needs `not_attached`, because its backends only work on servers that Onethrone starts"
         if not (self.templates or self.is_load):
-            yield "no storm could draw it; give it a template, such as `others = (FaultTemplate(name, 'leader'),)`"
+            yield "it can never be generated; add a template, such as `others = (FaultTemplate(name, 'leader'),)`"
         if not self._overrides(FaultType, "effects", "requests", "describe"):
             yield "derive it from OnServers or OnLinks, or define `effects`, `requests` and `describe`"
 
@@ -518,7 +521,7 @@ class OnServers(FaultType):
 
     start_verbs: ClassVar[tuple[str, str]]
     """The verb that follows one server, and several, when the fault begins."""
-    stop_verbs: ClassVar[tuple[str, str]] = ("is started again", "are started again")
+    stop_verbs: ClassVar[tuple[str, str]] = ("is restarted", "are restarted")
     """The same when it ends.  The default suits only a server that was down."""
 
     def declaration_problems(self) -> Iterator[str]:
@@ -548,14 +551,14 @@ class OnServers(FaultType):
         return f"{join_names(hosts)} {(self.start_verbs if begins else self.stop_verbs)[len(hosts) > 1]}"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        return "its daemon, in a session of its own, goes on" if "daemons" in evidence else ""
+        return "its daemon process runs in a separate session and was not affected" if "daemons" in evidence else ""
 
 
 class OnPrograms(OnServers):
     """A kind that signals a whole server, or with the parameter `process` only one of its programs."""
 
     params: ClassVar[Mapping[str, Param]] = {
-        PROCESS: Param("the name of the only program to hit, such as patroni", optional=True, text=r"[\w.+-]{1,100}")
+        PROCESS: Param("the name of a single program to target, such as patroni", optional=True, text=r"[\w.+-]{1,100}")
     }
 
     def simulation_of(self, params: Params) -> str:
@@ -592,7 +595,7 @@ class OnLinks(FaultType):
     def declaration_problems(self) -> Iterator[str]:
         yield from super().declaration_problems()
         if self.effect not in LINK_EFFECTS and not self._overrides(OnLinks, "effects"):
-            yield f"the effect of a fault of links is {' or '.join(LINK_EFFECTS)}"
+            yield f"the effect of a network fault must be {' or '.join(LINK_EFFECTS)}"
         if self.request == OnLinks.request and not self._overrides(OnLinks, "link"):
             yield "it has no `link`, which says what happens to the packets"
 
@@ -645,7 +648,7 @@ class OnLinks(FaultType):
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         links = describe_links(value.get("grudge") or {})
-        state = (self.link_state or f"disturbed ({self.name})") if begins else self.healed_state
+        state = (self.link_state or f"degraded ({self.name})") if begins else self.healed_state
         return f"{links} {state}{on_port(value)}"
 
 
@@ -686,8 +689,8 @@ def log_uniform(rng: random.Random, low: float, high: float) -> int:
     return round(math.exp(rng.uniform(math.log(low), math.log(high))))
 
 
-PERCENT = Param("share of the packets", 0.01, 100)
-DELAY_MS = Param("each packet's delay", 1, 60_000)
-BYTES_PER_S = Param("the rate in each direction", 100, 1e9)
+PERCENT = Param("percentage of packets affected", 0.01, 100)
+DELAY_MS = Param("delay added to each packet", 1, 60_000)
+BYTES_PER_S = Param("bandwidth in each direction", 100, 1e9)
 BURST_BYTES = 65_536
 """A limit of bandwidth counts as the delay of this many bytes: TCP's greatest window without scaling."""

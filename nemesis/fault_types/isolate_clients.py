@@ -13,17 +13,17 @@ class IsolateClients(OnServers):
     """The run adds to each request which ports clients use, and who is spared (`harness.runs.deployment`)."""
 
     name = "isolate-clients"
-    noun = "client cut-off"
-    doc = "The server is cut off from its clients, but not from its peers. A store's clients are the candidates."
+    noun = "client isolation"
+    doc = "Clients cannot reach the server, but its peers can. For a lock service, the clients are the candidates."
     backends = (REJECT,)
-    params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
+    params = {"port": PORT._replace(doc="the port to block; default: the system's client port")}
     effect = "-"
     hides_server = True
     hits_services = False
     usual_targets = "leader"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "all", high=0.6))
     request = {"do": "net"}
-    start_verbs = ("is cut off from its clients", "are cut off from their clients")
+    start_verbs = ("is isolated from its clients", "are isolated from their clients")
     stop_verbs = ("can be reached by clients again", "can be reached by clients again")
     simulation = "IsolateClients"
 

@@ -10,7 +10,7 @@ from onethrone.nemesis.fault_types.interface import PROCESS, DefaultUse, FaultTe
 
 class Kill(OnPrograms):
     name = "kill"
-    doc = "The server is killed (SIGKILL), and restarts at the end."
+    doc = "The server is killed (SIGKILL), and restarted when the fault ends."
     effect = "down"
     deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "majority-with-leader"))
     others = (
@@ -35,4 +35,4 @@ class Kill(OnPrograms):
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         has_ended = "pids" in evidence and evidence["gone"]
-        return "the whole server ended with it" if has_ended else super().describe_evidence(evidence)
+        return "the whole server exited as a result" if has_ended else super().describe_evidence(evidence)

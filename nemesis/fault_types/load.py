@@ -18,20 +18,20 @@ class Load(OnServers):
     name = "load"
     noun = "burst of writes"
     synonyms = ("burst",)
-    doc = "Extra clients write at the server, hundreds of times a second. This does not count as a fault."
+    doc = "Extra clients send the server hundreds of writes per second. This does not count as a fault."
     backends = (CLIENTS,)
     params = {
-        "writers": Param(f"writers at each server, each with {IN_FLIGHT} writes in flight", 1, 50, whole=True),
-        "writes": Param("write faster, and stop after this many tries", 1, 20_000, optional=True, whole=True),
+        "writers": Param(f"number of writers per server, each with {IN_FLIGHT} writes in flight", 1, 50, whole=True),
+        "writes": Param("write faster, and stop after this many attempts", 1, 20_000, optional=True, whole=True),
     }
     effect = "-"
     is_load = True
     usual_targets = "leader"
-    not_attached = "it would leave thousands of values in a server that somebody else runs"
+    not_attached = "it would leave thousands of test values in an attached server"
     hits_services = False
     request = {"do": "load", "by": WORKLOAD}
     start_verbs = ("gets a burst of writes", "get a burst of writes")
-    stop_verbs = ("gets the usual writes again", "get the usual writes again")
+    stop_verbs = ("is back to normal load", "are back to normal load")
     simulation = "Load"
 
     def history_fields(self, params: Params) -> dict[str, Any]:

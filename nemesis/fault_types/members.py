@@ -44,17 +44,17 @@ SAME = "same"
 MIN_VOTERS, VIA = "min_voters", "via"
 
 _JOIN = Param(
-    "its first role; by default as the system documents it",
+    "the new server's initial role; default: what the system's documentation recommends",
     choices=("voter", "learner"),
     optional=True,
 )
 _REMOVED = Param(
-    "its fate; by default stopped. One that returns has its old data",
+    "what happens to the removed server; default: stopped. With `returns`, it restarts with its old data",
     choices=(STOPPED, RUNNING, RETURNS),
     optional=True,
 )
-_MIN_VOTERS = Param("the fewest voters to leave", 1, 99, optional=True, whole=True)
-_VIA = Param("the server to ask first; by default the leader", target=True, optional=True)
+_MIN_VOTERS = Param("the minimum number of voters that must remain", 1, 99, optional=True, whole=True)
+_VIA = Param("the server to send the request to first; default: the leader", target=True, optional=True)
 
 
 class MembershipFaultType(FaultType):
@@ -68,7 +68,7 @@ class MembershipFaultType(FaultType):
     default_use = DefaultUse.SPARES
     effect = "-"
     request = {"do": "reconfigure", "by": PROCEDURE}
-    not_attached = "the cluster is somebody else's, so its members are never changed"
+    not_attached = "Onethrone never changes the membership of an attached cluster"
     hits_services = False
 
     def leaving(self, hosts: Sequence[str]) -> str:
@@ -86,14 +86,18 @@ class MembershipFaultType(FaultType):
     def check_params(self, fault: Fault) -> None:
         terms = target_lists.parse(fault.targets)
         if len(terms) > 1 or not target_lists.one_each(terms):
-            raise FaultError("targets", f"{self.name} changes one server, and {fault.targets!r} means several")
+            raise FaultError("targets", f"{self.name} takes a single server, but {fault.targets!r} selects several")
         asked = target_lists.parse(fault.params.get(VIA, "leader"))
         if len(asked) > 1 or not target_lists.one_each(asked):
-            raise FaultError(f"params.{VIA}", f"one server is asked, and {fault.params[VIA]!r} means several")
+            raise FaultError(
+                f"params.{VIA}", f"the request goes to a single server, but {fault.params[VIA]!r} selects several"
+            )
         if self.removes and terms and terms[0].name in (SPARE, REMOVED):
             raise FaultError("targets", f"a {terms[0].name} server is not a member; try leader or follower")
         if fault.params.get("removed") == RETURNS and fault.for_s is None:
-            raise FaultError("for_s", f'removed = "{RETURNS}" needs a length: the server returns at the end')
+            raise FaultError(
+                "for_s", f'removed = "{RETURNS}" needs a duration, because the server returns when the fault ends'
+            )
 
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
@@ -134,7 +138,7 @@ class AddMember(MembershipFaultType):
     name = "add-member"
     noun = "addition of a member"
     synonyms = ("join", "add-node", "add-server", "scale-up")
-    doc = "A server with empty data joins the cluster."
+    doc = "A new server with no data joins the cluster."
     adds = True
     params = {"join": _JOIN, VIA: _VIA}
     usual_targets = SPARE
@@ -147,7 +151,7 @@ class AddMember(MembershipFaultType):
         super().check_params(fault)
         for name in (term.name for term in target_lists.parse(fault.targets)):
             if name in TARGETS and name not in (SPARE, REMOVED):
-                raise FaultError("targets", f"{name} is a member already; use {SPARE}, {REMOVED}, a host or @ID")
+                raise FaultError("targets", f"{name} is already a member; use {SPARE}, {REMOVED}, a host or @ID")
 
 
 class RemoveMember(MembershipFaultType):
@@ -165,12 +169,12 @@ class ReplaceMember(MembershipFaultType):
     name = "replace-member"
     noun = "replacement of a member"
     synonyms = ("replace", "replace-node", "replace-server")
-    doc = "The server is removed, and one with empty data joins."
+    doc = "The server is removed, and a new server with no data joins."
     adds = removes = True
     params = {
         "join": _JOIN,
         "removed": _REMOVED,
-        "onto": Param("the host of the new server; by default a spare one", choices=(SPARE, SAME), optional=True),
+        "onto": Param("the host for the new server; default: spare", choices=(SPARE, SAME), optional=True),
         MIN_VOTERS: _MIN_VOTERS,
         VIA: _VIA,
     }
@@ -183,7 +187,10 @@ class ReplaceMember(MembershipFaultType):
     def check_params(self, fault: Fault) -> None:
         super().check_params(fault)
         if fault.params.get("onto") == SAME and fault.params.get("removed", STOPPED) != STOPPED:
-            raise FaultError("params.removed", f'with onto = "{SAME}", the new server takes the place of the old one')
+            raise FaultError(
+                "params.removed",
+                f'with onto = "{SAME}", the old server must be stopped, because the new one uses its host',
+            )
 
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random

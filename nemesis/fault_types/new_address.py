@@ -47,16 +47,16 @@ class NewAddress(OnServers):
     name = "new-address"
     noun = "address change"
     synonyms = ("new-ip", "move", "reschedule")
-    doc = "The server is killed, and comes back at another address, as a pod does."
+    doc = "The server is killed, and restarts with a different IP address, like a rescheduled pod."
     backends = (RESOLVER,)
     params = {
         "address": Param(
-            "by default fresh; a swap exchanges addresses with another target, or a follower",
+            "the new address; default: fresh. `swap` exchanges addresses with another target, or with a follower",
             choices=(FRESH, SWAP),
             optional=True,
         ),
         LATE_S: Param(
-            "how long its name lags behind; the server starts this long before the end",
+            "how long its DNS record stays stale; the server restarts this long before the fault ends",
             0,
             ENDLESS_S,
             optional=True,
@@ -73,7 +73,7 @@ class NewAddress(OnServers):
     request = {"do": MOVE}
     moves = True
     simulation = "NewAddress"
-    not_attached = "its host is not ours, so it never gets another address"
+    not_attached = "Onethrone never changes the address of an attached server's host"
     hits_services = False
 
     def works_with(self, capabilities: Collection[str]) -> bool:
@@ -136,7 +136,7 @@ class NewAddress(OnServers):
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         who, several = join_names(hosts), len(hosts) > 1
         if not begins and value.get(LATE_S):
-            return f"the names of {who} follow" if several else f"the name of {who} follows"
+            return f"the DNS records of {who} are updated" if several else f"the DNS record of {who} is updated"
         if not begins:
             return f"{who} start at their new addresses" if several else f"{who} starts at its new address"
         if value.get("address") == SWAP:
@@ -144,7 +144,7 @@ class NewAddress(OnServers):
         return f"{who} are killed, and get new addresses" if several else f"{who} is killed, and gets a new address"
 
     def describe_change(self, hosts: list[str]) -> str:
-        return f"{self.describe(False, hosts, {})}, under {'stale names' if hosts[1:] else 'a stale name'}"
+        return f"{self.describe(False, hosts, {})}, with {'stale DNS records' if hosts[1:] else 'a stale DNS record'}"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return f"from {evidence['from']} to {evidence['to']}" if "to" in evidence else ""

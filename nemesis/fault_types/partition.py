@@ -9,9 +9,9 @@ from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, O
 
 class Partition(OnLinks):
     name = "partition"
-    doc = "Packets between servers are dropped, on the links of its shape."
+    doc = "Packets between servers are dropped. The shape selects which links are affected."
     effect = "drops"
-    link_state = "cut"
+    link_state = "blocked"
     healed_state = "restored"
     deposing = (
         FaultTemplate(name, "leader", "isolate"),

@@ -9,10 +9,10 @@ from onethrone.nemesis.fault_types.interface import PORT, FaultTemplate, OnLinks
 
 class PartitionPort(OnLinks):
     name = "partition-port"
-    noun = "cut"
-    link_state = "cut"
+    noun = "port partition"
+    link_state = "blocked"
     healed_state = "restored"
-    doc = "A partition of a single port."
+    doc = "A partition that blocks only one port."
     params = {"port": PORT._replace(optional=False)}
     others = (
         FaultTemplate(name, "leader", "deaf"),

@@ -7,7 +7,7 @@ from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, O
 
 class Pause(OnPrograms):
     name = "pause"
-    doc = "The server is suspended (SIGSTOP), and resumes at the end."
+    doc = "The server is suspended (SIGSTOP), and resumed when the fault ends."
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)
     others = (

@@ -14,20 +14,18 @@ from onethrone.nemesis.formatting import count
 class PowerCut(OnServers):
     name = "power-cut"
     noun = "power cut"
-    doc = "The host loses power, and its server loses what it had not synced."
+    doc = "The host loses power, and the server loses any data that it had not synced to disk."
     backends = (POWER, SNAPSHOTS)
     effect = "down"
     deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "all"))
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "all", low=0.1, high=0.4))
     permanent = (FaultTemplate(name, ""),)
-    conflicts = {
-        "disk-full": "for disk-full a run keeps the servers' data in memory, where a power cut takes all of it"
-    }
+    conflicts = {"disk-full": "disk-full keeps the servers' data in memory, so a power cut would erase all of it"}
     request = {"do": "power-off", "by": POWER_COMMAND}
-    start_verbs = ("dies in a power cut", "die in a power cut")
+    start_verbs = ("loses power", "lose power")
     default_use = DefaultUse.SWARM_DEPOSING | DefaultUse.DURABLE
     simulation = "HostKill"
-    not_attached = "nobody knows how its host starts the server when it boots"
+    not_attached = "Onethrone does not know how an attached server is started after a reboot"
     hits_services = False
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
@@ -35,7 +33,7 @@ class PowerCut(OnServers):
             lost_bytes = sum(int(own.get("lost_bytes", 0)) for own in value["evidence"].values())
         except (AttributeError, KeyError, TypeError, ValueError, OverflowError):  # a history may hold anything
             lost_bytes = 0
-        loss = f" that takes {count(lost_bytes, 'unsynced byte')}" if begins and lost_bytes else ""
+        loss = f" ({count(lost_bytes, 'unsynced byte')} lost)" if begins and lost_bytes else ""
         return super().describe(begins, hosts, value) + loss
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
@@ -43,7 +41,9 @@ class PowerCut(OnServers):
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         if "unmodeled" in evidence:
-            return f"only killed, since we cannot tell what it had synced: {evidence['unmodeled']}"
+            return (
+                f"the server was only killed, because its unsynced data could not be tracked: {evidence['unmodeled']}"
+            )
         loss = "nothing lost"
         if evidence["lost_bytes"]:
             place = evidence["files"][0] if evidence["lost_files"] == 1 else count(evidence["lost_files"], "file")

@@ -20,8 +20,8 @@ from onethrone.nemesis.fault_types.interface import (
 class Rate(OnLinks):
     name = "rate"
     noun = "bandwidth limit"
-    link_state = "limited in bandwidth"
-    doc = "Packets beyond a rate are dropped."
+    link_state = "rate-limited"
+    doc = "Bandwidth is limited, and packets over the limit are dropped."
     backends = (LIMIT,)
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))

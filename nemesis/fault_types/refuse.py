@@ -10,11 +10,11 @@ from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, O
 
 class Refuse(OnLinks):
     name = "refuse"
-    noun = "refusal of connections"
+    noun = "connection reset"
     doc = "Connections between servers are reset, so they fail at once instead of timing out."
     backends = (REJECT,)
     effect = "drops"
-    link_state = "refusing connections"
+    link_state = "resetting connections"
     healed_state = "restored"
     deposing = (FaultTemplate(name, "leader", "isolate"),)
     others = (

@@ -20,7 +20,7 @@ class Reorder(AtSender):
     name = "reorder"
     noun = "packet reordering"
     link_state = "reordering packets"
-    doc = "Some packets overtake the others, which are delayed."
+    doc = "Packets arrive out of order: some are sent at once, and the rest are delayed."
     backends = (NETEM, DELAY_LINE)
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}
     others = (FaultTemplate(name, "", "shatter"),)

@@ -14,7 +14,7 @@ class RollingRestart(OnServers):
 
     name = "rolling-restart"
     noun = "rolling restart"
-    doc = "Servers are stopped and restarted one at a time; with the target `oldest`, each one once."
+    doc = "Servers are stopped and restarted one at a time. With the target `oldest`, each server restarts once."
     effect = "down"
     usual_targets = "oldest"
     deposing = (FaultTemplate(name, "oldest", low=0.8), FaultTemplate(name, "leader", low=0.8))
@@ -25,7 +25,7 @@ class RollingRestart(OnServers):
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:
-            raise FaultError("for_s", f"a {self.name} has to end")
+            raise FaultError("for_s", f"{self.name} needs a duration")
 
     def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
         turn_s = (fault.for_s or 0.0) / servers

@@ -20,7 +20,7 @@ class Slow(AtSender):
     name = "slow"
     noun = "slow network"
     link_state = "slow"
-    doc = "Packets beyond a rate are queued."
+    doc = "Bandwidth is limited, and packets over the limit are queued."
     backends = (TBF,)
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))

@@ -8,7 +8,7 @@ from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, O
 class Stop(OnServers):
     name = "stop"
     noun = "graceful stop"
-    doc = "The server is stopped (SIGTERM), and restarts at the end."
+    doc = "The server is stopped (SIGTERM), and restarted when the fault ends."
     effect = "down"
     deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "follower", low=0.1),)

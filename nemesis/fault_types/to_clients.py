@@ -97,32 +97,32 @@ class ToClients(OnServers):
 
 class DelayClients(ToClients):
     name = "delay-clients"
-    noun = "delay of clients"
-    doc = "A `delay` of the packets from the server to its clients."
+    noun = "client packet delay"
+    doc = "Like `delay`, but for packets from the server to its clients."
     model = Delay()
 
 
 class ReorderClients(ToClients):
     name = "reorder-clients"
-    noun = "reordering for clients"
-    doc = "A `reorder` of the packets from the server to its clients."
+    noun = "client packet reordering"
+    doc = "Like `reorder`, but for packets from the server to its clients."
     model = Reorder()
 
 
 class CorruptClients(ToClients):
     name = "corrupt-clients"
-    noun = "corruption for clients"
-    doc = "A `corrupt` of the packets from the server to its clients."
+    noun = "client packet corruption"
+    doc = "Like `corrupt`, but for packets from the server to its clients."
     model = Corrupt()
 
 
 class SlowStore(ToClients):
     name = "slow-store"
-    noun = "slow store"
-    doc = "The store executes requests, but answers late. Aim it at candidates, or at servers of the store."
+    noun = "slow lock service"
+    doc = "The lock service or DCS executes requests, but responds late. Target either its clients or its servers."
     model = Delay()
     params = {
-        "delay_ms": DELAY_MS._replace(doc="each answer's delay; by default, until the end", optional=True),
+        "delay_ms": DELAY_MS._replace(doc="delay added to each response; default: until the fault ends", optional=True),
         "jitter_ms": Delay.params["jitter_ms"],
     }
     others = (
@@ -144,7 +144,9 @@ class SlowStore(ToClients):
 
     def check_params(self, fault: Fault) -> None:
         if "jitter_ms" in fault.params and "delay_ms" not in fault.params:
-            raise FaultError("params", "jitter_ms needs delay_ms; without a delay, no answer comes at all")
+            raise FaultError(
+                "params", "jitter_ms needs delay_ms; without delay_ms, responses are held until the fault ends"
+            )
 
     def size(self, params: Params) -> dict[str, float] | None:
         return super().size(params) if "delay_ms" in params else None
@@ -159,7 +161,7 @@ class SlowStore(ToClients):
         who, whom = _ends(hosts, value)
         ending = "s" if value.get("grudge") or len(hosts) == 1 else ""
         if not begins:
-            return f"{who} answer{ending} {whom} in time again"
+            return f"{who} answer{ending} {whom} on time again"
         if not isinstance(value.get("delay_ms"), int | float):
             return f"{who} stop{ending} answering {whom}"
         return f"{who} answer{ending} {whom} {value['delay_ms'] / 1000:g} s late"
@@ -168,7 +170,7 @@ class SlowStore(ToClients):
 def _ends(hosts: list[str], value: Mapping[str, Any]) -> tuple[str, str]:
     """Who sends the packets that a fault hits, and who receives them."""
     grudge = value.get("grudge")
-    return ("the store", join_names(list(grudge))) if grudge else (join_names(hosts), "clients")
+    return ("the lock service", join_names(list(grudge))) if grudge else (join_names(hosts), "clients")
 
 
 TO_CLIENTS = tuple(fault_type.name for fault_type in ToClients.__subclasses__())

@@ -19,26 +19,28 @@ class Upgrade(OnServers):
     """The run adds the release's files and command to each request (`harness.runs.servers.releases`)."""
 
     name = "upgrade"
-    doc = "The server is stopped, and restarts with its data in a newer or older release."
+    doc = "The server is stopped, and restarted on a newer or older release. It keeps its data."
     backends = (RELEASES,)
-    params = {"version": Param('a release in quotes, such as "2.12.4"', text=VERSION)}
+    params = {"version": Param('a version string, such as "2.12.4"', text=VERSION)}
     effect = "down"
     usual_targets = "oldest"
     others: ClassVar[tuple[FaultTemplate, ...]] = (FaultTemplate(name, "leader"), FaultTemplate(name, "oldest"))
     request = {"do": "upgrade", "how": "stop"}
-    not_attached = "the server is somebody else's, so its release is never changed"
+    not_attached = "Onethrone never upgrades or downgrades an attached server"
     hits_services = False
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:
-            raise FaultError("for_s", f"the {self.noun or self.name} has to end: the new release starts only then")
+            raise FaultError(
+                "for_s", f"{self.name} needs a duration, because the new release starts when the fault ends"
+            )
 
     def pick_params(self, rng: random.Random, variant: str) -> Params:
         """A placeholder, which a run replaces with the release after its own."""
         return {"version": "next"}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        step = "stopped to change to" if begins else "started in"
+        step = "stopped to switch to" if begins else "restarted on"
         return f"{join_names(hosts)} {'are' if len(hosts) > 1 else 'is'} {step} release {value.get('version')}"
 
 

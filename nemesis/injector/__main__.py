@@ -30,17 +30,17 @@ FAILED = 255
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="onethrone-injector", description=__doc__)
     parser.add_argument("command", choices=("serve", "attach", "capabilities", "heal", "clean"))
-    parser.add_argument("--dir", required=True, help="the injector's own folder on this host")
+    parser.add_argument("--dir", required=True, help="the injector's working directory on this host")
     parser.add_argument(
-        "--heal-after", type=float, default=30.0, help="seconds without a request until every fault is undone"
+        "--heal-after", type=float, default=30.0, help="undo all faults after this many seconds without a request"
     )
-    parser.add_argument("--slowness", type=float, default=1.0, help="how many times as long each step may take")
-    parser.add_argument("--force", action="store_true", help="clean: stop active runs, too")
+    parser.add_argument("--slowness", type=float, default=1.0, help="multiply all timeouts by this factor")
+    parser.add_argument("--force", action="store_true", help="with clean, also stop active runs")
     options = parser.parse_args(arguments)
     for name, low, high, unit in (("heal-after", 0.2, 86400, " seconds"), ("slowness", 1, 100, "")):
         value = getattr(options, name.replace("-", "_"))
         if not low <= value <= high:
-            return _fail("--%s: %g is not from %g to %g%s" % (name, value, low, high, unit), USAGE_ERROR)
+            return _fail("--%s: %g is not between %g and %g%s" % (name, value, low, high, unit), USAGE_ERROR)
     DEADLINES.slowness, DEADLINES.heal_after_s = options.slowness, options.heal_after
     folder = os.path.abspath(options.dir)
     try:
@@ -71,7 +71,7 @@ def attach(path: str) -> int:
     try:
         error_text = relay.relay(path)
     except OSError as error:
-        return _fail("there is no injector at %s: %s" % (path, error.strerror), relay.NO_INJECTOR)
+        return _fail("cannot connect to the injector at %s: %s" % (path, error.strerror), relay.NO_INJECTOR)
     return _fail(error_text, FAILED) if error_text else 0
 
 
@@ -79,7 +79,7 @@ def serve(folder: str, heal_after_s: float) -> int:
     """Prints one line when the daemon is up, or says why it is not."""
     path = os.path.join(folder, "socket")
     if len(path.encode()) > 100:
-        return _fail("--dir: %s is too long for a Unix socket's path" % folder, USAGE_ERROR)
+        return _fail("--dir: %s is too long for a Unix socket path" % folder, USAGE_ERROR)
     read_fd, write_fd = os.pipe()
     if os.fork() == 0:
         os.setsid()
@@ -96,7 +96,7 @@ def serve(folder: str, heal_after_s: float) -> int:
             break
         output += chunk
     if not output.endswith(b"\n"):
-        return _fail("the injector did not come up: see %s" % os.path.join(folder, "injector.log"), FAILED)
+        return _fail("the injector failed to start; see %s" % os.path.join(folder, "injector.log"), FAILED)
     answer = json.loads(output)
     if "error" in answer:
         return _fail(answer["error"], FAILED)
@@ -127,14 +127,14 @@ def _become_daemon(folder: str, path: str, heal_after_s: float, write_fd: int) -
     except BaseException as error:  # noqa: BLE001 - the last chance to report anything
         traceback.print_exc()
         with contextlib.suppress(OSError):
-            report({"error": "the injector did not come up: %s" % error})
+            report({"error": "the injector failed to start: %s" % error})
     finally:
         os._exit(code)
 
 
 _ANOTHER_INJECTOR = (
-    "another injector, of another folder, is running on this host; it exits by itself when its controller has been "
-    "silent for twice the time of --heal-after"
+    "another run's injector is active on this host; it exits on its own once its controller has been "
+    "silent for twice the --heal-after time"
 )
 
 
@@ -157,7 +157,7 @@ def _run_daemon(folder: str, path: str, heal_after_s: float, report: Callable[[o
 
     stuck = still_broken(os.path.dirname(os.path.dirname(folder)))
     if stuck:
-        report({"error": "an earlier run left this host broken: %s; repair that first" % "; ".join(stuck)})
+        report({"error": "an earlier run left faults on this host: %s; repair the host first" % "; ".join(stuck)})
         return
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)

@@ -95,9 +95,9 @@ class Action:
         missing = [] if "do" in vars(cls) else ["do"]
         missing += [name for name in ("apply", "undo") if getattr(cls, name) is getattr(Action, name)]
         if missing:
-            raise TypeError("the action %s lacks %s" % (cls.__name__, ", ".join(missing)))
+            raise TypeError("the action %s does not define %s" % (cls.__name__, ", ".join(missing)))
         if ACTIONS.setdefault(cls.do, cls) is not cls:
-            raise TypeError("%s and %s both do %r" % (ACTIONS[cls.do].__name__, cls.__name__, cls.do))
+            raise TypeError("%s and %s both handle %r" % (ACTIONS[cls.do].__name__, cls.__name__, cls.do))
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -167,7 +167,7 @@ class NetAction(Action):
         if flap is not None:
             periods = [flap.get(name) if isinstance(flap, dict) else None for name in ("cut_ms", "whole_ms")]
             if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
-                raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
+                raise Refused("flap: cut_ms and whole_ms must be between 10 and 60000")
         yield from ()
         rules = self.host.rules
         packet_queues.check_routes([rules.address_of(home) for home in links if home in request.get("routed", ())])
@@ -336,7 +336,7 @@ class ClockAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server = request["fault"], self.host.server(request)
         if server.clock is None:
-            raise Refused("%s was not started with a clock that can be skewed (server: clock)" % server.name)
+            raise Refused("%s was started without support for clock skew (server: clock)" % server.name)
         change: dict[str, Any] = {
             name: request[name] for name in ("change", "offset_ms", "rate", "period_ms") if name in request
         }
@@ -397,7 +397,7 @@ class ClockAction(Action):
                 readings = readings or (yield from clocks.probe(skewed, CLOCK_GAP_S))
             except ProcessLookupError:
                 if time.monotonic() > until:
-                    raise Refused("no process of the server lives long enough to have its clock read") from None
+                    raise Refused("the server's processes exit too quickly for their clocks to be read") from None
                 continue
             # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
             unchanged = list(clock.faults) == faults and server.proc == proc
@@ -533,7 +533,7 @@ class KillAction(Action):
         if request.get("isolate"):
             verified.update(set_net(self.host, fault_id, net.NetFault({}, isolate=True)))
         if "process" in request and server.attached:
-            raise Refused("one program of an attached server can be paused, but not killed")
+            raise Refused("a single program of an attached server can be paused, but not killed")
         server.down.add(fault_id)
         if "process" in request:
             return (yield from server.lose_program(_hold_program(self.host, request, signal.SIGKILL)))
@@ -598,7 +598,7 @@ class MoveAction(Action):
         """The kill comes first, so that the peers see their connections end."""
         fault_id, server = request["fault"], self.host.server(request)
         if server.attached:
-            raise Refused("the server is somebody else's, so its host never moves")
+            raise Refused("Onethrone never changes the address of an attached server's host")
         check_home(request.get("home"))
         server.down.add(fault_id)
         self.held[fault_id] = server
@@ -620,7 +620,7 @@ class MoveAction(Action):
     def _arrive(self, request: dict[str, Any]) -> Operation:
         fault_id = request["fault"]
         if fault_id not in self.held:
-            raise Refused("%s does not hold this host" % fault_id)
+            raise Refused("fault %s is not active on this host" % fault_id)
         server = self.held[fault_id]
         self.host.address.announce()
         self.host.rules.set(fault_id, None)
@@ -655,7 +655,7 @@ class PowerCutAction(Action):
     def _supervisor(self, request: dict[str, Any]) -> Syncs:
         server = self.host.server(request)
         if server.syncs is None or not server.syncs.has_snapshots:
-            raise Refused("%s was not started with snapshots of its syncs (server: syncs)" % server.name)
+            raise Refused("%s was started without tracking of unsynced writes (server: syncs)" % server.name)
         return server.syncs
 
     def apply(self, request: dict[str, Any]) -> Operation:
@@ -679,7 +679,7 @@ class PowerCutAction(Action):
             if "error" in loss:
                 raise Refused(loss["error"])
         except (Refused, OSError) as error:
-            raise Indeterminate("%s; the server was killed for it" % error) from None
+            raise Indeterminate("%s; the server had already been killed" % error) from None
         server.report_disk()
         return {**verified, "backend": "snapshots", **loss}
 
@@ -706,7 +706,7 @@ class UpgradeAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         server, definition = self.host.server(request), check_definition(request.get("server"))
         if server.attached:
-            raise Refused("the server is somebody else's, so its release is never changed")
+            raise Refused("Onethrone never upgrades or downgrades an attached server")
         releases.check(request)
         server.down.add(request["fault"])
         verified = yield from server.kill("stop")
@@ -714,7 +714,7 @@ class UpgradeAction(Action):
         try:
             replaced = releases.switch(request)
         except OSError as error:
-            raise Indeterminate("release %s is only partly in place: %s" % (request["version"], error)) from None
+            raise Indeterminate("release %s was only partly installed: %s" % (request["version"], error)) from None
         server.definition, self._latest = definition, request
         self.held[request["fault"]] = server
         self.host.notify("upgraded", version=request["version"])
@@ -730,9 +730,9 @@ class UpgradeAction(Action):
         mark, imports_from = None, time.monotonic() + DEADLINES.scaled(IMPORTS_S)
         while mark is None and server.should_run and not (server.down or server.paused):
             if server.proc is None:
-                raise Refused("release %s ended as soon as it was started: see its log" % self._latest["version"])
+                raise Refused("release %s exited right after it started; see its log" % self._latest["version"])
             if time.monotonic() > until:
-                raise Refused("no process of the server runs release %s" % self._latest["version"])
+                raise Refused("none of the server's processes is running release %s" % self._latest["version"])
             mark = releases.mark_in_use(server.pids(), self._latest["marks"], time.monotonic() > imports_from)
             yield 0.0 if mark else 0.02
         self.held.pop(fault_id, None)
@@ -753,14 +753,14 @@ class StepDownAction(Action):
         server = self.host.server(request)
         command = server.definition.get("step_down")
         if not command:
-            raise Refused("the server has no command to step down")
+            raise Refused("the server has no step-down command")
         if server.proc is None:
             return {"pid": None, "down": True}
         with tempfile.TemporaryFile() as output:
             try:
                 process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             except OSError as error:
-                raise Refused("%s cannot be run: %s" % (command[0], error)) from None
+                raise Refused("cannot run %s: %s" % (command[0], error)) from None
             until = time.monotonic() + DEADLINES.scaled(server.definition.get("step_down_s", STEP_DOWN_S))
             while process.poll() is None and time.monotonic() < until:
                 yield 0.005
@@ -798,7 +798,7 @@ class DiskFullAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         volume, until = self.host.volume, time.monotonic() + DEADLINES.scaled(FILL_S)
         if volume is None:
-            raise Refused("the server's data is on the host's own disk, which is never filled")
+            raise Refused("the server's data is on the host's real disk, which Onethrone never fills")
         self.held[request["fault"]] = volume
         while True:
             try:
@@ -836,7 +836,7 @@ class SyncAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         server = self.host.server(request)
         if not server.definition.get("syncs"):
-            raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
+            raise Refused("%s was started without interception of disk syncs (server: syncs)" % server.name)
         change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
         self.held[request["fault"]] = (server, "fails" in change, server.syncs)
         server.sync_faults[request["fault"]] = change
@@ -926,7 +926,7 @@ def _spread_skew(server: ServerProcess) -> Generator[float, None, list[int]]:
     missed = server.spread_skew()  # once more, for what was forked meanwhile
     while missed and not server.is_held:
         if time.monotonic() > until:
-            raise Refused("the clock of process %d cannot be skewed: it does not get to run" % missed[0])
+            raise Refused("cannot skew the clock of process %d: the process is not getting any CPU time" % missed[0])
         yield 0.005
         missed = [pid for pid in server.spread_skew() if pid in missed]
     return missed

@@ -71,7 +71,7 @@ SECCOMP = """
 import ctypes, os, select, struct, sys, threading
 number = {"x86_64": 317, "aarch64": 277}.get(os.uname().machine if sys.maxsize > 2**32 else "")
 if not number:
-    sys.exit("syncs can be trapped only on x86-64 and arm64")
+    sys.exit("disk syncs can only be intercepted on x86-64 and arm64")
 libc, code = ctypes.CDLL(None, use_errno=True), ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0x7FFF0000))
 results = []
 def install():
@@ -82,10 +82,10 @@ thread = threading.Thread(target=install)
 thread.start()
 thread.join()
 if results[0] < 0:
-    sys.exit("its kernel refuses a seccomp filter with a listener: " + results[1])
+    sys.exit("the kernel rejects a seccomp filter with a listener: " + results[1])
 poll = select.poll()
 poll.register(results[0])
-sys.exit(0 if poll.poll(2000) else "trapping syncs takes Linux 5.8 or later")
+sys.exit(0 if poll.poll(2000) else "intercepting disk syncs needs Linux 5.8 or later")
 """
 
 
@@ -129,16 +129,20 @@ def nft() -> str:
             return _reason(result)
         # Not in the same script: nft 1.0.6 dies of SIGSEGV when it lists a set that the script itself has added.
         if "192.0.2.1" not in _run(["nft", "list", "table", "inet", TABLE]).stdout:
-            return "nft accepted a rule and does not list it"
+            return "nft accepted a test rule, but does not list it"
     finally:
         _run(["nft", "delete", "table", "inet", TABLE])
-    return "its table could not be deleted again" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
+    return "nft could not delete the test table" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
 
 
 def feature(name: str) -> str:
     """Whether nftables has one of `FEATURES`.  The script is one transaction, which leaves nothing."""
     result = _run(["nft", "-f", "-"], stdin=FEATURE_RULES.format(TABLE, *FEATURES[name]))
-    return "nftables lacks %s: %s" % (name, _reason(result).split("Error: ")[-1]) if result.returncode != 0 else ""
+    return (
+        "nftables does not support %s: %s" % (name, _reason(result).split("Error: ")[-1])
+        if result.returncode != 0
+        else ""
+    )
 
 
 def queueing(kind: str, parameters: str) -> str:
@@ -151,8 +155,8 @@ def queueing(kind: str, parameters: str) -> str:
     if "Operation not permitted" in result.stderr:
         result = _run(["sh", "-c", ON_DEVICE.format(DEVICE, kind, parameters)])
     if result.returncode != 0:
-        return "tc refused %s: %s" % (kind, _reason(result))
-    return "" if kind in result.stdout else "tc accepted %s and does not show it" % kind
+        return "tc rejected %s: %s" % (kind, _reason(result))
+    return "" if kind in result.stdout else "tc accepted %s, but does not list it" % kind
 
 
 def frames() -> str:
@@ -160,7 +164,7 @@ def frames() -> str:
     try:
         socket.socket(socket.AF_PACKET, socket.SOCK_RAW).close()
     except OSError as error:
-        return "no raw socket: %s" % error.strerror
+        return "cannot open a raw socket: %s" % error.strerror
     return ""
 
 
@@ -197,7 +201,7 @@ def vdso() -> str:
                         return ""
     except OSError as error:
         return "writing to the vDSO of another process is not permitted (%s)" % error.strerror
-    return "its kernel gives programs no vDSO"
+    return "the kernel provides no vDSO"
 
 
 def why_clock_is_shared() -> str:
@@ -211,7 +215,10 @@ def why_clock_is_shared() -> str:
         except FileNotFoundError:
             continue
         if number != first:
-            return "its clock is also that of the machine that it runs on (it has a %s namespace of its own)" % kind
+            return (
+                "the host is a container that shares its clock with the underlying machine (it has its own %s "
+                "namespace)"
+            ) % kind
     for path in glob.glob("/proc/[0-9]*/comm"):
         try:
             with open(path, encoding="utf-8", errors="replace") as comm:
@@ -220,11 +227,14 @@ def why_clock_is_shared() -> str:
             continue
         for service in TIME_SERVICES:
             if name == service[:15]:  # the kernel keeps no more
-                return "%s would set its clock; stop that service before the run, and start it again after it" % service
+                return (
+                    "%s would correct the clock; stop that service before the run, and start it again afterward"
+                    % service
+                )
     with open("/proc/self/status", encoding="ascii", errors="replace") as status:
         capabilities = next(int(line.split()[1], 16) for line in status if line.startswith("CapEff:"))
     if not capabilities >> CAP_SYS_TIME & 1:
-        return "root may not set the clock there (it lacks the capability SYS_TIME)"
+        return "root cannot set the clock on this host (the SYS_TIME capability is missing)"
     return ""
 
 
@@ -272,9 +282,9 @@ def _run(command: list[str], stdin: str = "") -> subprocess.CompletedProcess[str
             check=False,
         )
     except FileNotFoundError:
-        return subprocess.CompletedProcess(command, 127, "", "there is no %s on the host" % command[0])
+        return subprocess.CompletedProcess(command, 127, "", "%s is not installed on the host" % command[0])
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(command, 124, "", "%s did not end within %d s" % (command[0], DEADLINE_S))
+        return subprocess.CompletedProcess(command, 124, "", "%s timed out after %d s" % (command[0], DEADLINE_S))
     except OSError as error:
         return subprocess.CompletedProcess(command, 126, "", "%s: %s" % (command[0], error))
 

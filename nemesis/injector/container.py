@@ -77,7 +77,7 @@ class Layers(NamedTuple):
             if os.path.exists(real) and os.path.realpath(real) == real:
                 return real
             if os.readlink("/proc/self/fd/%d" % descriptor) not in (name, name + " (deleted)"):
-                raise Refused("it renames a file while it syncs it")
+                raise Refused("it renames a file while syncing that file")
             raise FileNotFoundError(path)
         finally:
             os.close(descriptor)

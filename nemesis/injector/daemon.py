@@ -244,7 +244,7 @@ class Daemon:
             self.watchdog.update(state)
         except OSError as error:
             raise Refused(
-                "the watchdog is gone (%s), so the fault is not started: nobody would heal it" % error
+                "the fault was not started, because the watchdog that would undo it after a crash is gone (%s)" % error
             ) from None
 
     # ---- operations ------------------------------------------------------------------------------------------------
@@ -269,7 +269,7 @@ class Daemon:
                 on_failure(str(error) or repr(error), isinstance(error, Indeterminate))
             except Exception as error:  # noqa: BLE001 - the host must stay healed and answering, whatever is wrong here
                 traceback.print_exc()
-                on_failure("the injector itself failed: %r" % error, True)
+                on_failure("internal error in the injector: %r" % error, True)
             else:
                 self.later(delay, step)
 
@@ -287,7 +287,7 @@ class Daemon:
             return
         request_id = request.get("id")
         if not isinstance(request_id, int) or isinstance(request_id, bool):
-            self._push({"id": None, "ok": False, "error": "a request needs an id, a whole number: %r" % line[:80]})
+            self._push({"id": None, "ok": False, "error": "a request needs an integer id: %r" % line[:80]})
             return
         if request_id in self.answers:
             recorded = self.answers[request_id]
@@ -295,7 +295,7 @@ class Daemon:
                 self._write(recorded)
             return  # still under way: it is answered when it is done
         if request_id <= self.evicted_id:
-            self._answer(request_id, received, error="the answer to a request this old is not kept any more")
+            self._answer(request_id, received, error="the request is too old; its response is no longer cached")
             return
         self.answers[request_id] = None
         while len(self.answers) > REPLAY_MAX:
@@ -310,7 +310,7 @@ class Daemon:
         ahead = at - time.monotonic_ns() if isinstance(at, int) else 0
         if ahead > AHEAD_MAX_NS:
             self._answer(
-                request_id, received, error="at: %d is %.3f s ahead; at most a second is allowed" % (at, ahead / 1e9)
+                request_id, received, error="at: %d is %.3f s in the future; the limit is 1 s" % (at, ahead / 1e9)
             )
         elif ahead > 0:
             self.later(ahead / 1e9, lambda: self._execute(request_id, request, received))
@@ -379,7 +379,7 @@ class Daemon:
         yield from ()
         processed = request.get("processed", {})
         if not isinstance(processed, dict) or not all(isinstance(offset, int) for offset in processed.values()):
-            raise Refused('"processed" has to be an object with an offset for each stream')
+            raise Refused('"processed" must be an object with an offset for each stream')
         if self.connection is not None:
             self.connection.processed.update(processed)
         return {}
@@ -399,7 +399,7 @@ class Daemon:
         yield from ()
         stream, path, offset = request.get("stream"), request.get("path"), request.get("offset", 0)
         if not isinstance(stream, str) or not isinstance(path, str) or not isinstance(offset, int) or offset < 0:
-            raise Refused("a tail needs a stream and a path, and an offset that is not below 0")
+            raise Refused("a tail request needs a stream, a path and a non-negative offset")
         if self.connection is not None:
             self.connection.tails[stream] = FileStream(stream, path, offset)
             self.connection.processed.pop(stream, None)
@@ -510,7 +510,7 @@ class Daemon:
         connection.outgoing += line
         self._flush(connection)
         if len(connection.outgoing) > CONNECTION_CUT_BYTES:
-            log("the controller does not read: its connection is cut")
+            log("the controller is not reading: closing its connection")
             self._disconnect()
 
     def _flush(self, connection: ControlConnection) -> None:

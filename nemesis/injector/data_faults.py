@@ -66,10 +66,10 @@ class DataFaults:
     def _directory(self) -> DataDirectory:
         server = self._server
         if server.attached:
-            raise Refused("the server is somebody else's, and its data is never changed")
+            raise Refused("Onethrone never modifies the data of an attached server")
         directory = DataDirectory(os.path.dirname(self.host.folder), server.definition.get("data"))
         if (os.path.realpath(self.host.folder) + "/").startswith(directory.path + "/"):
-            raise Refused("%s holds the injector's own files" % directory.path)
+            raise Refused("%s contains the injector's own files" % directory.path)
         return directory
 
     def _alone(self, operation: Operation) -> Operation:
@@ -88,9 +88,9 @@ class DataFaults:
         yield from ()
         times = request.get("at_s")
         if not isinstance(times, list) or not all(isinstance(at_s, (int, float)) and at_s >= 0 for at_s in times):
-            raise Refused("at_s: has to be a list of seconds")
+            raise Refused("at_s: must be a list of times in seconds")
         if len({*times, *self._copies}) > COPIES_MAX:
-            raise Refused("at_s: at most %d copies are made" % COPIES_MAX)
+            raise Refused("at_s: at most %d copies are supported" % COPIES_MAX)
         for at_s in times:
             self._in_background(self._copy_later(float(at_s)))
         return {}
@@ -145,13 +145,13 @@ class DataFaults:
             verified.update((yield from self._change(directory, request)))
             self._incomplete = False
         except (Refused, OSError) as error:
-            raise Indeterminate("%s; the server was killed for it" % error) from None
+            raise Indeterminate("%s; the server had already been killed" % error) from None
         return verified
 
     def _check(self, directory: DataDirectory, request: dict[str, Any]) -> None:
         change = request.get("change")
         if change not in CHANGES:
-            raise Refused("change: %r is none of %s" % (change, ", ".join(CHANGES)))
+            raise Refused("change: %r is not one of %s" % (change, ", ".join(CHANGES)))
         directory.listing()
         if change == "restore":
             self._earlier_copy(request)

@@ -59,7 +59,7 @@ class FileStream:
             with open(self.path, "rb") as file:
                 size = os.fstat(file.fileno()).st_size
                 if size < self.offset:
-                    raise OSError("%s was cut short: %d bytes were read of it, and are gone" % (self.path, self.offset))
+                    raise OSError("%s was truncated after %d bytes had been read" % (self.path, self.offset))
                 file.seek(self.offset)
                 data = file.read(LINE_MAX_BYTES)
                 end = data.rfind(b"\n") + 1
@@ -70,7 +70,7 @@ class FileStream:
                 after = self._end_of_line(file)
                 if after is None:
                     return None
-                why = "it is %d bytes long; at most %d are read" % (after - self.offset, LINE_MAX_BYTES)
+                why = "it is %d bytes long, but the limit is %d" % (after - self.offset, LINE_MAX_BYTES)
                 return self._push([_unreadable(data, why)], after)
         except FileNotFoundError:
             if self.offset:
@@ -110,7 +110,9 @@ class FileStream:
                     line_count += chunk.count(b"\n")
                 if size > self.offset:
                     file.seek(self.offset)
-                    rest = _unreadable(file.read(LINE_SHOWN), "it has no end: %d bytes" % (size - self.offset))
+                    rest = _unreadable(
+                        file.read(LINE_SHOWN), "it has no final newline after %d bytes" % (size - self.offset)
+                    )
         except FileNotFoundError:
             if self.offset:
                 raise

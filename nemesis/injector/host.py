@@ -53,7 +53,7 @@ class Host:
         """The server that a request is about.  Raises Refused."""
         name = request.get("name", "server")
         if not isinstance(name, str) or name not in self.servers:
-            raise Refused("no server %r was ever started here" % (name,))
+            raise Refused("no server %r has been started on this host" % (name,))
         return self.servers[name]
 
     def bring_up(self, server: ServerProcess) -> Operation:

@@ -177,7 +177,7 @@ def run(*command: str, deadline_s: float | None = None) -> str:
             env=environment,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Refused("%s cannot be run: %s" % (command[0], error)) from None
+        raise Refused("cannot run %s: %s" % (command[0], error)) from None
     output = result.stdout.decode("utf-8", "replace").strip()
     if result.returncode != 0:
         raise Refused(output or "%s failed" % command[0])

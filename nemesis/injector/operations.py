@@ -69,11 +69,11 @@ class Operations:
         }  # fmt: skip
         do = request.get("do")
         if do not in handlers:
-            raise Refused("there is no request %r; there are: %s" % (do, ", ".join(handlers)))
+            raise Refused("unknown request %r; valid requests: %s" % (do, ", ".join(handlers)))
         if do in self._actions or do in ("undo", "disarm"):
             fault = request.get("fault")
             if not isinstance(fault, str) or not net.FAULT_ID.match(fault):
-                raise Refused("fault: %r is not an id of letters, digits and _" % (fault,))
+                raise Refused("fault: %r is not a valid id; use letters, digits and underscores" % (fault,))
         return handlers[str(do)](request)
 
     # ---- servers -----------------------------------------------------------------------------------------------------
@@ -84,7 +84,7 @@ class Operations:
             definition = check_definition(request["server"])
             old = servers.get(definition["name"])
             if old is not None and old.proc is not None:
-                raise Refused("%s runs already, as process %d" % (old.name, old.proc.pid))
+                raise Refused("%s is already running as process %d" % (old.name, old.proc.pid))
             servers[definition["name"]] = ServerProcess(self.host.folder, definition, self.host.notify)
             server = servers[definition["name"]]
             if request.get("booted"):
@@ -101,7 +101,7 @@ class Operations:
             host.servers[definition["name"]] = ServerProcess(host.folder, definition, host.notify)
         server = host.servers[definition["name"]]
         if server.proc is not None:
-            raise Refused("%s runs already, as process %d" % (server.name, server.proc.pid))
+            raise Refused("%s is already running as process %d" % (server.name, server.proc.pid))
         server.definition, server.should_run = definition, False
         if definition.get("watch"):
             host.state_files.watch(server.name, definition["disk"], server.report_changes)
@@ -187,15 +187,15 @@ class Operations:
         try:
             yield from self._undo_fault(fault_id)
         except (Refused, OSError) as error:
-            raise Indeterminate("%s; and undoing it failed: %s" % (refusal, error)) from None
+            raise Indeterminate("%s; undoing the fault also failed: %s" % (refusal, error)) from None
 
     def _disarm(self, request: dict[str, Any]) -> Operation:
         """A fault that has already started stays in force."""
         yield from ()
-        return {"disarmed": self.host.triggers.disarm(request["fault"], "it was disarmed")}
+        return {"disarmed": self.host.triggers.disarm(request["fault"], "the wait for the event was canceled")}
 
     def _undo(self, request: dict[str, Any]) -> Operation:
-        self.host.triggers.disarm(request["fault"], "it was undone before its event came")
+        self.host.triggers.disarm(request["fault"], "the fault ended before its event occurred")
         verified = yield from self._exclusively([request["fault"]], self._undo_fault(request["fault"]))
         self._update_watchdog_after_undo()
         return verified or {"not_in_force": True}
@@ -213,7 +213,7 @@ class Operations:
         for action in self._actions.values():
             verified.update((yield from action.undo(fault_id, retry)))
         if fault_id in self._in_force():
-            raise Refused("the fault is still in force after it was undone")
+            raise Refused("the fault is still active after it was undone")
         self._unverified.discard(fault_id)
         self.host.undo_commands.pop(fault_id, None)
         return verified

@@ -95,7 +95,7 @@ class Triggers:
         """Wait for the event, and call either `on_fire` or `on_miss`, once.  Raises Refused."""
         checked = _validate(when)
         if fault_id in self._armed or fault_id in self._due:
-            raise Refused("%s waits for an event already" % fault_id)
+            raise Refused("%s is already waiting for an event" % fault_id)
         trigger = self._armed[fault_id] = Trigger(checked, on_fire, on_miss)
         if self.fd >= 0:
             self._watches.add(self._inotify.watch(trigger.tail.path, MODIFIED))
@@ -113,7 +113,7 @@ class Triggers:
             try:
                 written = trigger.fired_at()
             except OSError as error:
-                self.disarm(fault_id, "its events cannot be read: %s" % error)
+                self.disarm(fault_id, "cannot read the server's events: %s" % error)
                 continue
             if written is not None:
                 self._due[fault_id] = self._armed.pop(fault_id)
@@ -136,7 +136,7 @@ class Triggers:
         if self._armed.get(fault_id) is trigger:
             self.poll()
         if self._armed.get(fault_id) is trigger:
-            self.disarm(fault_id, "the event did not come within %g s" % within_s)
+            self.disarm(fault_id, "the event did not occur within %g s" % within_s)
 
     def disarm(self, fault_id: str, reason: str) -> bool:
         """Cancel the fault's trigger.  Returns whether there was one."""
@@ -164,17 +164,17 @@ def _end_offset(path: str) -> int:
 def _validate(when: object) -> dict[str, Any]:
     """The request's `when`.  Raises Refused, naming the field."""
     if not isinstance(when, dict):
-        raise Refused("when: has to be an object")
+        raise Refused("when: must be an object")
     if not isinstance(when.get("path"), str):
-        raise Refused("when: path: has to be a path")
+        raise Refused("when: path: must be a path")
     lines = when.get("lines")
     if not isinstance(lines, list) or not 0 < len(lines) <= LINES_MAX or not all(map(_is_line, lines)):
-        raise Refused("when: lines: has to be 1 to %d lists of 1 to %d texts" % (LINES_MAX, TEXTS_MAX))
+        raise Refused("when: lines: must be 1 to %d lists of 1 to %d strings" % (LINES_MAX, TEXTS_MAX))
     checked = {"path": when["path"], "lines": lines}
     for name, (low, high) in BOUNDS.items():
         checked[name] = value = when.get(name, low)
         if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
-            raise Refused("when: %s: %r is not from %d to %d" % (name, value, low, high))
+            raise Refused("when: %s: %r is not between %d and %d" % (name, value, low, high))
     return checked
 
 

@@ -77,7 +77,7 @@ class Watchdog:
             _write(self._path, {"injector": self._injector, **state})
             self._saved = state
         except OSError as error:  # the pipe still works, and a full disk must not prevent faults
-            _log("the state is not in the folder: %s" % error)
+            _log("cannot save the state file: %s" % error)
 
     def update(self, state: dict[str, Any]) -> None:
         """Set what would have to be undone from now on.  Raises OSError if the watchdog is gone."""
@@ -144,7 +144,7 @@ def _save_stuck(path: str, state: dict[str, Any], stuck: list[str]) -> None:
     try:
         _write(path, {**state, "injector": [], "stuck": stuck})
     except OSError as error:  # the state that was there before serves `heal` as well
-        _log("what is still broken is not in the folder: %s" % error)
+        _log("cannot save the list of remaining faults: %s" % error)
 
 
 def _write(path: str, state: dict[str, Any]) -> None:
@@ -165,7 +165,7 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     _log("the injector is gone: healing %s" % json.dumps(state))
     rules_removed = not state.get("table") or _remove_rules(0.0)
     stuck = [
-        "our queue still holds up packets (`tc qdisc del dev %s root` removes it)" % device
+        "Onethrone's tc qdisc is still delaying packets (`tc qdisc del dev %s root` removes it)" % device
         for device in state.get("queues", [])
         if not packet_queues.delete_root(device)
     ]
@@ -181,14 +181,14 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     stuck.extend(filter(None, map(attached.restore, state.get("attached", []))))
     tree.signal(signal.SIGCONT, helpers=True)
     if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # nothing else had to wait for that
-        stuck.append("our firewall rules cannot be removed (see `nft list ruleset`)")
+        stuck.append("cannot remove Onethrone's firewall rules (see `nft list ruleset`)")
     until = time.monotonic() + heal_after_s
     while time.monotonic() < until and tree.members(helpers=True):
         time.sleep(0.05)
-    stuck.extend("our server cannot be killed (process %d)" % pid for pid in tree.destroy())
+    stuck.extend("cannot kill the server under test (process %d)" % pid for pid in tree.destroy())
     stuck.extend(filter(None, [addresses.why_not_restored()]))
     still_mounted = [path for path in state.get("mounts", []) if not unmount(path)]
-    stuck.extend("our file system is still mounted (`umount %s` removes it)" % path for path in still_mounted)
+    stuck.extend("Onethrone's file system is still mounted (`umount %s` removes it)" % path for path in still_mounted)
     _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck
@@ -199,7 +199,7 @@ def _undo_by_command(command: list[str]) -> str:
     try:
         linux.run(*command)
     except Refused as error:
-        return "a fault is still in force (`%s`: %s)" % (" ".join(command), error)
+        return "a fault is still active (`%s`: %s)" % (" ".join(command), error)
     return ""
 
 

@@ -75,7 +75,7 @@ class Resolver:
         if lookup is None:
             unknown = len(self._lookups.keys() - self._configured)
             if unknown >= MAX_UNKNOWN_LOOKUPS and address not in self._configured:
-                raise OSError("%d lookups of names outside the configuration are under way" % unknown)
+                raise OSError("%d DNS lookups of names outside the configuration are already in progress" % unknown)
             lookup = look_up(address)
             lookup.add_done_callback(lambda done: self._on_lookup_done(address, done))
             self._lookups[address] = lookup
@@ -210,7 +210,7 @@ async def listeners(
     if not servers:
         raise last
     for name in absent:
-        warn("%s has the address %s, which this host does not have: not listening on it" % (host, name))
+        warn("%s resolves to %s, which is not an address of this host; not listening on it" % (host, name))
     return servers
 
 

@@ -174,9 +174,9 @@ class ClientConnection(asyncio.Protocol):
         self._extend_deadline()
         limit = self.port.config.max_client_connections
         if limit > 0 and sum(client.host == self.host for client in self.port.clients) > limit:
-            self.close("there are %d clients at that address (maxClientCnxns)" % limit)
+            self.close("that address has reached the limit of %d clients (maxClientCnxns)" % limit)
         elif len(self.port.clients) > MAX_CLIENTS:
-            self.close("there are %d clients" % MAX_CLIENTS)
+            self.close("the server has reached the limit of %d clients" % MAX_CLIENTS)
 
     def _extend_deadline(self) -> None:
         self.deadline = asyncio.get_running_loop().time() + self.timeout_s

@@ -205,16 +205,18 @@ def read(path: str, note: Callable[[str], None] = lambda text: None) -> Iterator
         for number, line in enumerate(file, 1):
             where = "%s:%d" % (path, number)
             if not line.endswith(b"\n"):
-                note("%s: the last line is cut; its effects were never performed" % where)
+                note("%s: the last line is truncated; its effects were never performed" % where)
                 return
             text = line[_CRC_END:-1].decode("ascii", "replace")
             crc = _chain(crc, text) if text.isascii() else ""
             if line[:_CRC_END] != ('{"crc":"%s",' % crc).encode():
-                raise JournalError("changed, or a line before it is missing: its CRC is not %s" % crc, where)
+                raise JournalError(
+                    "this line was modified, or an earlier line is missing: expected CRC %s" % crc, where
+                )
             try:
                 yield _entry(json.loads("{" + text))
             except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-                raise JournalError("whole, but no entry of a journal", where) from None
+                raise JournalError("this line has a valid CRC, but is not a journal entry", where) from None
 
 
 def _entry(body: Dict[str, Any]) -> Entry:
@@ -252,7 +254,7 @@ def replay(
             on_start(server)
             effects = server.start(entry.now)
         elif server is None:
-            raise JournalError("the first entry is not a start")
+            raise JournalError("the first entry is not a server start")
         else:
             effects = server.step(entry.now, entry.event)
         assert disk is not None
@@ -278,7 +280,7 @@ def _disk_at_start(start: Start, disk: Optional[Disk], pending: List[Effect]) ->
         pending.clear()
         return Disk(start.durable), start.durable
     if disk is None:
-        raise JournalError("the first start does not say what was on the disk")
+        raise JournalError("the first start entry does not record the contents of the disk")
     candidates = list(pending)
     pending.clear()
     for count in range(len(candidates), -1, -1):  # a server that ends between two time slices has performed all
@@ -291,9 +293,7 @@ def _disk_at_start(start: Start, disk: Optional[Disk], pending: List[Effect]) ->
             continue  # the server could not have started from here: another prefix must explain it
         if digest(durable) == start.disk:
             return Disk(durable), durable
-    raise JournalError(
-        "start at %d: what was on the disk (%s) does not follow from the journal" % (start.now, start.disk)
-    )
+    raise JournalError("start at %d: the contents of the disk (%s) do not match the journal" % (start.now, start.disk))
 
 
 # ---- values as JSON ----------------------------------------------------------------------------------------------

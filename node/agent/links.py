@@ -410,9 +410,9 @@ class Link(asyncio.Protocol):
         elif self._inbox:
             self._update_deadline(True)  # the delay is ours: we paused reading
         elif self.conn is None:
-            self.fail("no whole first message within %g s" % self.links.timeout_s)
+            self.fail("no complete first message within %g s" % self.links.timeout_s)
         else:
-            self.fail("half a message, and not its end within %g s" % self.links.timeout_s)
+            self.fail("a partial message was not completed within %g s" % self.links.timeout_s)
 
     def connection_lost(self, exc: Optional[Exception]) -> None:
         self.links.all.pop(self, None)
@@ -437,7 +437,7 @@ class Link(asyncio.Protocol):
             self._snapshots += len(effect.message.stream)
         data = encode(effect.message)
         if unsent + len(data) > MAX_UNSENT + self._snapshots:
-            self.fail("%d bytes wait to be sent, it does not read" % unsent)
+            self.fail("the peer is not reading; %d bytes are waiting to be sent" % unsent)
             return
         self.transport.write(data)
         self._written += len(data)
@@ -451,7 +451,7 @@ class Link(asyncio.Protocol):
         assert self.transport is not None
         unsent = self.transport.get_write_buffer_size()
         if self._written - unsent == self._sent_at_last_check:
-            self.fail("%d bytes wait to be sent, it does not read" % unsent)
+            self.fail("the peer is not reading; %d bytes are waiting to be sent" % unsent)
             return
         self._sent_at_last_check = self._written - unsent
         self.links.check_later(self)

@@ -46,4 +46,4 @@ class RateLimitedLog:
             for level, count in counts.items():
                 if count > BURST:
                     noun = _NAMES.get(level, "lines")
-                    self._log(level, "%d more %s were left out, to keep this log short" % (count - BURST, noun))
+                    self._log(level, "%d more %s were suppressed to keep this log short" % (count - BURST, noun))

@@ -65,7 +65,7 @@ _MAGIC, _MAGIC_1 = b"onethrone txnlog 2\n", b"onethrone txnlog 1\n"
 _HEADER = struct.Struct(">III")
 _MARKER = struct.Struct(">QI")
 _LOCK_WAIT_S = 5.0
-_REMEDY = "restore the folder from a copy, or empty it to let this server join anew"
+_REMEDY = "restore the directory from a backup, or empty it so that this server rejoins without data"
 
 
 class StorageError(Exception):
@@ -140,7 +140,9 @@ class Storage:
             _make_folders(self.folder)
             self._folder_fd = os.open(self.folder, os.O_RDONLY)
         except OSError as error:
-            raise StorageError(self.folder, str(error.strerror), "make it a folder that this user can write") from None
+            raise StorageError(
+                self.folder, str(error.strerror), "make it a directory that this user can write to"
+            ) from None
         self._lock()
 
     def close(self) -> None:
@@ -154,17 +156,17 @@ class Storage:
         for name in sorted(os.listdir(self.folder)):
             if name.startswith(("log.", "snapshot.")):
                 problem, remedy = (
-                    "it was written by ZooKeeper, whose log this server does not read",
+                    "it was written by ZooKeeper, whose log format this server cannot read",
                     "use another dataDir",
                 )
                 raise StorageError(self._path(name), problem, remedy)
             if name.endswith(".tmp"):
-                self._log("WARN", "%s: left by a crash, removed" % self._path(name))
+                self._log("WARN", "%s: removed this leftover from a crash" % self._path(name))
                 os.unlink(self._path(name))
         epochs = {name: self._read_epoch(name) for name in (ACCEPTED, CURRENT)}
         if not os.path.exists(self._path(LOG)):
             if set(epochs.values()) != {None}:  # they are written after it
-                raise StorageError(self._path(LOG), "it is missing, and there are epochs of this server", _REMEDY)
+                raise StorageError(self._path(LOG), "the log is missing, although the epoch files exist", _REMEDY)
             self._replace(LOG, _MAGIC)
         snapshot_zxid, snapshot, txns = self._load_log()
         last_zxid = txns[-1].zxid if txns else snapshot_zxid
@@ -191,7 +193,7 @@ class Storage:
 
     def damaged(self, error: WireError) -> StorageError:
         """The error for a log that is whole, and whose snapshot cannot be decoded."""
-        return StorageError(self._path(LOG), "damaged at offset %d: %s" % (len(_MAGIC), error), _REMEDY)
+        return StorageError(self._path(LOG), "corrupt at offset %d: %s" % (len(_MAGIC), error), _REMEDY)
 
     # ---- files ---------------------------------------------------------------------------------------------------
 
@@ -209,7 +211,7 @@ class Storage:
                 if time.monotonic() > deadline:
                     self.close()
                     remedy = "stop it, or use another dataDir"
-                    raise StorageError(self.folder, "another server is running on it", remedy) from None
+                    raise StorageError(self.folder, "another server is using this directory", remedy) from None
                 time.sleep(0.02)
 
     def _replace(self, name: str, content: bytes) -> None:
@@ -257,11 +259,11 @@ class Storage:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise StorageError(self._path(name), str(error.strerror), "make it a file that can be read") from None
+            raise StorageError(self._path(name), str(error.strerror), "make it a readable file") from None
         epoch = number(text, INT)
         if epoch is None or epoch < 0:
             problem = "%s is not an epoch from 0 to 2^31-1" % quoted(text)
-            raise StorageError(self._path(name), problem, "restore the folder from a copy, or empty it")
+            raise StorageError(self._path(name), problem, "restore the directory from a backup, or empty it")
         return epoch
 
     def _load_log(self) -> Tuple[int, bytes, List[Txn]]:
@@ -270,9 +272,9 @@ class Storage:
             with open(path, "rb") as file:
                 data = file.read()
         except OSError as error:
-            raise StorageError(path, str(error.strerror), "make it a file that can be read") from None
+            raise StorageError(path, str(error.strerror), "make it a readable file") from None
         if not data.startswith((_MAGIC, _MAGIC_1)):
-            raise StorageError(path, "damaged at offset 0: this is not a transaction log", _REMEDY)
+            raise StorageError(path, "corrupt at offset 0: this is not a transaction log", _REMEDY)
         marker_size = _MARKER.size if data.startswith(_MAGIC) else 0
         zxid, snapshot, txns = 0, b"", []  # type: int, bytes, List[Txn]
         offset = end = len(_MAGIC)  # `end` is that of the last good record
@@ -280,8 +282,10 @@ class Storage:
             payload = _payload(data, offset)
             if payload is None:
                 if _was_synced(data, offset):
-                    raise StorageError(path, "damaged at offset %d, in a record that was synced" % offset, _REMEDY)
-                self._log("WARN", "%s: cut at offset %d of %d, where a write was torn" % (path, offset, len(data)))
+                    raise StorageError(path, "corrupt at offset %d, in a record that was synced" % offset, _REMEDY)
+                self._log(
+                    "WARN", "%s: truncated at offset %d of %d because of a torn write" % (path, offset, len(data))
+                )
                 break
             try:
                 if payload[:1] == b"S" and offset == len(_MAGIC) and len(payload) >= 9:
@@ -291,7 +295,7 @@ class Storage:
                 else:
                     raise WireError("record of an unknown kind")
             except WireError as error:
-                raise StorageError(path, "damaged at offset %d: %s" % (offset, error), _REMEDY) from None
+                raise StorageError(path, "corrupt at offset %d: %s" % (offset, error), _REMEDY) from None
             end = offset + _HEADER.size + len(payload)
             offset = end + marker_size
         if not marker_size:
@@ -369,10 +373,10 @@ def _unpack_txns(payload: bytes) -> List[Txn]:
     txns, at = [], 1
     while at < len(payload):
         if at + 4 > len(payload):
-            raise WireError("a transaction's length is cut")
+            raise WireError("a transaction's length field is truncated")
         end = at + 4 + int.from_bytes(payload[at : at + 4], "big")
         if end > len(payload):
-            raise WireError("a transaction is cut")
+            raise WireError("a transaction is truncated")
         txns.append(decode_txn(payload[at + 4 : end]))
         at = end
     return txns

@@ -35,7 +35,7 @@ def names() -> List[str]:
 def info(name: str) -> PlantedBug:
     """The bug `name`.  Raises KeyError for a name that is not in the catalog."""
     if name not in names():
-        raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
+        raise KeyError("unknown planted bug %r; valid names: %s" % (name, ", ".join(names())))
     module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
     description = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
     return PlantedBug(name, module.Bug, description, module.ORIGIN, module.GUARANTEE, getattr(module, "RARE", False))

@@ -1,4 +1,4 @@
-"""A promise is held in memory only: a restarted server has accepted no epoch but the last one that it took part in."""
+"""The accepted epoch is kept only in memory, so a restarted server forgets promises made after its current epoch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions are acknowledged at once and logged in batches of ten, as if a write were durable when it is queued."""
+"""Transactions are acknowledged as soon as they are queued, but only written to the log in batches of ten."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leader ignores its followers' histories: one that is ahead of it is truncated."""
+"""A leader does not check whether a follower is ahead of it, and truncates that follower's log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pause between two notifications doubles without end, and nothing resets it, not even a new election.
+"""The backoff between vote notifications doubles without limit, and is not reset even by a new election.
 
 A server that could talk to nobody a few times waits longer and longer; and it dials only when it has something to send.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from onethrone.node.protocol.server import Server
 
-ORIGIN = ("ZooKeeper 3.8: a minute's maxNotificationInterval in FastLeaderElection.lookForLeader",)
+ORIGIN = ("ZooKeeper 3.8: the one-minute maxNotificationInterval in FastLeaderElection.lookForLeader",)
 GUARANTEE = "convergence"
 
 

@@ -1,4 +1,4 @@
-"""A follower crashes on the COMMIT of a proposal that it received while it synchronized."""
+"""A follower crashes on the COMMIT of a proposal that it received while synchronizing."""
 
 from __future__ import annotations
 

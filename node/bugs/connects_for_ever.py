@@ -1,4 +1,4 @@
-"""A learner tries to reach the server that was elected without a deadline, even when that one is gone."""
+"""A learner tries to connect to the elected leader with no timeout, even if that leader is gone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A follower writes its new current epoch when it promises the epoch, before it has the leader's history.
+"""A follower stores its new current epoch as soon as it promises the epoch, before it has the leader's history.
 
 If the leader is lost in between, an old history goes by the new epoch, wins the next election, and cuts off what was
 committed.

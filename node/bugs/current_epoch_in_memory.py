@@ -1,4 +1,4 @@
-"""The current epoch is held in memory only: a restarted server takes the epoch of its last transaction for it.
+"""The current epoch is kept only in memory, so a restarted server uses the epoch of its last transaction instead.
 
 An epoch in which nothing was written is forgotten.
 """

@@ -1,4 +1,4 @@
-"""A leader sends DIFF to a follower that has transactions which the leader's history lacks."""
+"""A leader sends DIFF instead of TRUNC to a follower that has transactions the leader does not have."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A file that replaces another is synced, and its folder is not: a power cut brings the old file back."""
+"""After replacing a file, the server syncs the file but not its directory, so a power cut restores the old file."""
 
 from __future__ import annotations
 

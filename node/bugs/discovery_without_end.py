@@ -1,4 +1,4 @@
-"""A server that was elected waits for followers without a deadline, also when they follow another by now."""
+"""An elected server waits for followers with no timeout, even after they have joined another leader."""
 
 from __future__ import annotations
 

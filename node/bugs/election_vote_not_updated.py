@@ -1,4 +1,4 @@
-"""Only the leader updates its vote with the epoch that it has established; its followers answer with the old one.
+"""Only the leader updates its vote with the newly established epoch. Its followers keep reporting the old epoch.
 
 A server that comes later never sees a quorum of equal votes, unless the followers alone are one.
 """

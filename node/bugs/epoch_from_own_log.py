@@ -1,4 +1,4 @@
-"""A new leader takes the epoch after that of its last transaction, and everybody accepts it: there are no promises.
+"""A new leader uses its last transaction's epoch plus one, without asking a quorum to promise that epoch.
 
 ZooKeeper before 3.4.  A leader that wrote nothing in its epoch leaves no trace of it; the next one takes it again.
 """

@@ -1,4 +1,4 @@
-"""A promise that led to no leader is forgotten: the next one who is elected asks for the same epoch, and gets it.
+"""A server forgets its promise if the election produced no leader, and grants the same epoch to the next winner.
 
 Raft's vote that is cleared when a candidate or a leader gives up within its term.
 """

@@ -1,4 +1,4 @@
-"""A new leader's epoch is above what its followers have accepted, but only as high as what it has accepted itself.
+"""A new leader picks an epoch above its followers' accepted epochs, but may reuse its own accepted epoch.
 
 Equal is taken for above.  If the leader promised that epoch to another leader, which its followers know nothing of, the
 epoch has two.  (ZooKeeper's mistake was with the followers' epochs; of them, whoever promised before answers -1.)

@@ -1,4 +1,4 @@
-"""The epoch files are written, and never synced: a power cut loses the last promises."""
+"""The epoch files are written but never synced, so a power cut loses the latest promises."""
 
 from __future__ import annotations
 

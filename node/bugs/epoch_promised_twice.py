@@ -1,4 +1,4 @@
-"""A server promises an epoch again, to another leader, though it has promised it already.
+"""A server promises the same epoch to two different leaders.
 
 Two servers were elected, and each asks for the same epoch.  Whoever has both promises leads in an epoch of two leaders.
 """

@@ -1,4 +1,4 @@
-"""A leader turns a follower away that comes a second time: it has had its answer.
+"""A leader rejects any follower that connects to it a second time.
 
 A follower whose connection broke, or that was restarted, is shut out for as long as the leader leads.
 """

@@ -1,4 +1,4 @@
-"""The epochs are held in memory only: a restarted server has accepted none, and followed none.
+"""Both epochs are kept only in memory, so a restarted server forgets its accepted epoch and its current epoch.
 
 It promises again what it had promised to another leader, and its history counts for nothing in an election.
 """

@@ -1,4 +1,4 @@
-"""Half of the voters are taken for a quorum.
+"""Half of the voters, rounded down, count as a quorum.
 
 Two of five servers elect a leader while the other three have one; one of three elects itself.
 """

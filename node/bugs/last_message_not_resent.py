@@ -1,4 +1,4 @@
-"""What was written to a connection that broke is lost: a new connection does not begin with the last message.
+"""The last message is not resent after a reconnect, so a vote sent on a broken connection is lost.
 
 TCP was relied on for delivery, and a vote is not resent within a minute.
 """

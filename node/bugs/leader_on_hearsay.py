@@ -1,4 +1,4 @@
-"""A server joins a leader that a quorum says it follows, without that leader's confirmation.
+"""A server joins a leader because a quorum claims to follow it, without hearing from the leader itself.
 
 The leader's host is dead.  Followers notice at different times; each learns from the others that they follow it,
 and follows it again; by then the next one has noticed.  So they keep a dead leader in office.

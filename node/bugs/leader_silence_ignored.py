@@ -1,4 +1,4 @@
-"""A follower waits for its leader for as long as the connection is open.
+"""A follower never times out on a silent leader as long as the connection stays open.
 
 The leader's host is gone, not its process: no reset comes, and nobody ever looks for another leader.
 """

@@ -1,4 +1,4 @@
-"""After a truncation the log is written on at the old position of the file, and is lost at the next start."""
+"""After truncating its log, a server keeps writing at the old file offset, and loses those writes on restart."""
 
 from __future__ import annotations
 

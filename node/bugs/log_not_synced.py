@@ -1,4 +1,4 @@
-"""Transactions are appended to the log, and never synced: a power cut loses what was acknowledged."""
+"""Transactions are appended to the log but never synced, so a power cut loses acknowledged writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A follower accepts any epoch that its leader proposes, even one below what it has promised.
+"""A follower accepts any epoch that its leader proposes, even if it has already promised a higher epoch.
 
 Our leader steps down for such a follower, and so would hide the bug.  Here it goes on, as ZooKeeper's does.
 """

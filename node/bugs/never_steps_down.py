@@ -1,4 +1,4 @@
-"""A leader that has lost its quorum leads on: the periodic check counts the wrong servers, or none."""
+"""A leader that has lost its quorum never steps down, because its periodic quorum check is broken."""
 
 from __future__ import annotations
 

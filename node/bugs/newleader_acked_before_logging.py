@@ -1,4 +1,4 @@
-"""A follower acknowledges NEWLEADER at once, and logs the leader's history only with the next proposal.
+"""A follower acknowledges NEWLEADER immediately, but only logs the leader's history with the next proposal.
 
 Its current epoch is on disk and the history is not.  After a crash it claims an epoch whose transactions it lacks.
 """

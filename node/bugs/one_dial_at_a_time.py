@@ -1,4 +1,4 @@
-"""Dials wait for each other, and each has the operating system's time-out of two minutes.
+"""Connections to peers are opened one at a time, each with the operating system's two-minute timeout.
 
 One host that swallows packets keeps a restarted server from dialing all the others.
 """

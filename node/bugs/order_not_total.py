@@ -1,4 +1,4 @@
-"""The order of votes compares server ids even if the epochs differ, so two votes can beat each other.
+"""Votes are compared by server id even when their epochs differ, so each of two votes can beat the other.
 
 A misplaced parenthesis.  It shows when two servers have the same last transaction, and the one with the higher id
 missed an epoch in which nothing was written.  That one is elected again and again, and the other is ahead of it and

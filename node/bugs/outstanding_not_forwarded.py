@@ -1,4 +1,4 @@
-"""A leader sends a new follower what is committed and what is proposed later, but not what is outstanding."""
+"""A leader sends a new follower committed transactions and later proposals, but not the proposals in flight."""
 
 from __future__ import annotations
 

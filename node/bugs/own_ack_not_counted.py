@@ -1,4 +1,4 @@
-"""A leader does not count its own acknowledgement of a proposal.
+"""A leader does not count its own acknowledgment of a proposal.
 
 While everybody is there, the followers are a quorum.  With a bare majority it still leads, and commits nothing.
 """

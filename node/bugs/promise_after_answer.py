@@ -1,4 +1,4 @@
-"""A follower answers LEADERINFO first, and writes the accepted epoch when it has the leader's history.
+"""A follower replies to LEADERINFO right away, but only stores the accepted epoch once it has the leader's history.
 
 If it crashes in between, it has promised an epoch that it knows nothing of.
 """

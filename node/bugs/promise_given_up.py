@@ -1,4 +1,4 @@
-"""A server that gives up a leader or an attempt to lead revokes its promise, though the epoch is the same.
+"""A server revokes its promise when it stops following or trying to lead, although the epoch has not changed.
 
 Raft's votedFor, cleared by a step-down within the term: the same mistake in five code bases over eleven years.
 """

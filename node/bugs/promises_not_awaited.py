@@ -1,4 +1,4 @@
-"""The wait for the promises checks the flag of the previous wait, which is set: nobody's promise is awaited."""
+"""A leader does not wait for promises, because it checks a flag that the previous step has already set."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Proposals that come between NEWLEADER and UPTODATE are dropped; those that follow are logged over the hole."""
+"""A follower drops proposals that arrive between NEWLEADER and UPTODATE, which leaves a gap in its log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leader sends its epoch first, and writes it when a quorum has promised it.
+"""A leader proposes its epoch right away, but only stores it after a quorum has promised it.
 
 If it crashes in between, it may propose the same epoch again, to others.
 """

@@ -1,4 +1,4 @@
-"""A leader checks its quorum every twenty ticks, while its followers have long elected another."""
+"""A leader checks its quorum only every twenty ticks, long after its followers have elected a new leader."""
 
 from __future__ import annotations
 

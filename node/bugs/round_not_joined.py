@@ -1,4 +1,4 @@
-"""A server stays in its own round, whatever round the others are in.
+"""A server stays in its own election round instead of joining a later round.
 
 Votes of different rounds do not count together, so servers that have held different numbers of elections never agree.
 """

@@ -1,4 +1,4 @@
-"""A leader counts every learner whose connection is open, however long it has been silent.
+"""A leader counts every connected learner toward its quorum, no matter how long the learner has been silent.
 
 A partition closes no connection.
 """

@@ -1,4 +1,4 @@
-"""Promises that a server got in an earlier attempt to lead count in the next one, which is for another epoch."""
+"""A leader counts promises from an earlier attempt to lead, which were for a different epoch."""
 
 from __future__ import annotations
 

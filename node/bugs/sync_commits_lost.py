@@ -1,4 +1,4 @@
-"""What the leader commits while a follower synchronises is logged there, and never applied to its tree."""
+"""A follower logs the transactions that are committed while it synchronizes, but never applies them."""
 
 from __future__ import annotations
 

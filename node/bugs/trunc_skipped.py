@@ -1,4 +1,4 @@
-"""A follower that cannot cut its log off reports success, and serves what was never committed."""
+"""A follower fails to truncate its log but reports success, and then serves uncommitted data."""
 
 from __future__ import annotations
 

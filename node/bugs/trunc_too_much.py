@@ -1,4 +1,4 @@
-"""TRUNC cuts off one transaction more than it says, which the leader does not send again."""
+"""TRUNC removes one transaction too many, and the leader does not resend that transaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Votes are counted by the message and not by the voter.
+"""Votes are counted per message instead of per voter, so a resent vote counts twice.
 
 A voter that resends its vote, as all do when nothing new arrives, is counted again.  So two servers of five
 that are cut off from the others elect one of themselves.

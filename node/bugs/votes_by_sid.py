@@ -1,4 +1,4 @@
-"""The last transaction is ignored: of the newest epoch's servers the one with the highest id wins, and leads.
+"""Elections ignore the last zxid, so the highest server id in the newest epoch wins even if its log is behind.
 
 ZAB compares histories twice, in the order of votes and in discovery, and this bug breaks both.  Raft compares them
 once, so one mistake is enough there.  A server that missed the end of an epoch truncates it.

@@ -1,4 +1,4 @@
-"""A server that has lost its leader begins the next round with its vote for that leader, and not for itself.
+"""A server that has lost its leader starts the next election by voting for that leader instead of itself.
 
 So do all the others, who lost the same leader: they elect the dead one, cannot reach it, and elect it again.
 """

@@ -1,4 +1,4 @@
-"""A server votes with the last transaction that it has applied, not with the last one that it has logged.
+"""A server votes with its last applied transaction instead of its last logged transaction.
 
 What is logged and not known to be committed is forgotten in the vote; after a restart that is everything.  A server
 with less can win, and discovery then refuses it, round after round.

@@ -1,4 +1,4 @@
-"""A server that begins to lead counts its new epoch as part of its history, before a quorum has promised it.
+"""A new leader counts its new epoch as part of its history before a quorum has promised that epoch.
 
 If nobody follows it, its vote beats those of servers that hold committed transactions of an earlier epoch.
 """

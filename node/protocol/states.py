@@ -41,31 +41,33 @@ class Transition(NamedTuple):
 ELECTING = ServerState(LOOKING, ELECTION_PHASE)
 
 STATES: Dict[ServerState, str] = {
-    ELECTING: "Has no leader.  Sends its vote to every voter and counts theirs; repeats it, more and more slowly.",
+    ELECTING: "Has no leader. Sends its vote to every voter and counts their votes. Resends its vote with backoff.",
     ServerState(LEADING, DISCOVERY): (
-        "Won an election.  Collects accepted epochs from a quorum, proposes the next one, and waits until a quorum has "
-        "promised it.  At most initLimit for each of the two."
+        "Has won an election. Collects accepted epochs from a quorum, proposes the next one, "
+        "and waits until a quorum has "
+        "promised it. Each of the two waits times out after initLimit."
     ),
     ServerState(LEADING, SYNCHRONIZATION): (
-        "Established: a quorum has promised its epoch.  Makes the learners' histories its own.  At most initLimit."
+        "Established: a quorum has promised its epoch. Syncs the learners to its own history. "
+        "Times out after initLimit."
     ),
     ServerState(LEADING, BROADCAST): (
-        "Serves clients.  Checks once a tick that a quorum has answered within syncLimit."
+        "Serves clients. Checks once a tick that a quorum has answered within syncLimit."
     ),
     ServerState(FOLLOWING, DISCOVERY): (
-        "Connects to the elected leader (at most a second or a tick), sends its accepted epoch, and waits for the "
-        "leader's.  At most initLimit of silence."
+        "Connects to the elected leader (within one second or one tick), sends its accepted epoch, and waits for the "
+        "leader's epoch. Times out after initLimit of silence."
     ),
     ServerState(FOLLOWING, SYNCHRONIZATION): (
-        "Has promised the epoch.  Receives what its history lacks.  At most initLimit of silence until NEWLEADER, "
-        "then syncLimit."
+        "Has promised the epoch. Receives the transactions that it is missing. Times out after initLimit of silence "
+        "until NEWLEADER arrives, and after syncLimit from then on."
     ),
     ServerState(
         FOLLOWING, BROADCAST
-    ): "Serves clients.  Logs and acknowledges proposals.  At most syncLimit of silence.",
-    ServerState(OBSERVING, DISCOVERY): "As a follower, but its accepted epoch counts for no quorum.",
-    ServerState(OBSERVING, SYNCHRONIZATION): "As a follower, but its promise counts for no quorum.",
-    ServerState(OBSERVING, BROADCAST): "Serves clients.  Receives transactions when they are committed.",
+    ): "Serves clients. Logs and acknowledges proposals. Times out after syncLimit of silence.",
+    ServerState(OBSERVING, DISCOVERY): "Same as a follower, but its accepted epoch does not count toward a quorum.",
+    ServerState(OBSERVING, SYNCHRONIZATION): "Same as a follower, but its promise does not count toward a quorum.",
+    ServerState(OBSERVING, BROADCAST): "Serves clients. Receives transactions when they are committed.",
 }
 
 
@@ -78,7 +80,12 @@ def _transitions() -> List[Transition]:
     table = [
         Transition(None, ELECTING, "look_for_leader", "the server process starts"),
         Transition(ELECTING, discovery[LEADING], "decide", elected % ("it", "it")),
-        Transition(discovery[LEADING], synchronization[LEADING], "establish", "a quorum, with itself, has promised"),
+        Transition(
+            discovery[LEADING],
+            synchronization[LEADING],
+            "establish",
+            "a quorum, including the leader, has promised the epoch",
+        ),
         Transition(
             synchronization[LEADING], broadcast[LEADING], "begin_service", "a quorum has acknowledged NEWLEADER"
         ),
@@ -86,7 +93,7 @@ def _transitions() -> List[Transition]:
             discovery[LEADING],
             ELECTING,
             "stop_leading",
-            "no quorum within initLimit, or the epoch or its electors are lost",
+            "no quorum within initLimit, or the leader can no longer get the epoch or its voters' support",
         ),
         Transition(
             synchronization[LEADING], ELECTING, "stop_leading", "no quorum acknowledged NEWLEADER within initLimit"
@@ -102,7 +109,7 @@ def _transitions() -> List[Transition]:
         table += [
             Transition(ELECTING, discovery[role], "decide", elected % ("another server", "another")),
             Transition(
-                discovery[role], synchronization[role], "on_leader_info", "LEADERINFO with an epoch not too low"
+                discovery[role], synchronization[role], "on_leader_info", "LEADERINFO arrives with a high enough epoch"
             ),
             Transition(synchronization[role], broadcast[role], "on_up_to_date", "UPTODATE"),
         ]
@@ -147,11 +154,12 @@ def page() -> str:
         *_mermaid(),
         "```",
         "",
-        "An arrow names the method of `Server` that makes the transition.  A server that dies starts again in LOOKING.",
+        "Each arrow is labeled with the `Server` method that makes the transition. "
+        "A server always restarts in LOOKING.",
         "",
         "| State | What the server does there, and for how long |",
         "| --- | --- |",
-        *("| %s | %s |" % (name(state), description.replace("  ", " ")) for state, description in STATES.items()),
+        *("| %s | %s |" % (name(state), description) for state, description in STATES.items()),
         "",
         "| From | To | Rule | When |",
         "| --- | --- | --- | --- |",

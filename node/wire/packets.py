@@ -105,7 +105,7 @@ def encode_txn(txn: Txn) -> bytes:
 
 def decode_txn(data: Optional[bytes]) -> Txn:
     if data is None or len(data) < 32:
-        raise WireError("transaction: %s bytes are no TxnHeader" % (None if data is None else len(data)))
+        raise WireError("transaction: %s bytes is too short for a TxnHeader" % (None if data is None else len(data)))
     return _cached_txn(data) if len(data) <= RECORD_CACHED_MAX else _txn(data)
 
 
@@ -132,7 +132,7 @@ def encode_request(session: int, cxid: int, type: int, payload: bytes) -> bytes:
 
 def decode_request(data: Optional[bytes]) -> Request:
     if data is None or len(data) < 16:
-        raise WireError("REQUEST: %s bytes are no request" % (None if data is None else len(data)))
+        raise WireError("REQUEST: %s bytes is too short for a request" % (None if data is None else len(data)))
     session, cxid, type_ = struct.unpack_from(">qii", data)
     return Request(session, cxid, type_, data[16:])
 

@@ -74,7 +74,7 @@ def test_a_silent_run_is_healed_and_checked_before_ctrl_c_reaches_its_caller(tmp
         stdout, stderr = wait_for_exit(caller, 240)
     assert (caller.returncode, stderr) == (0, "")
     run = onethrone.load(tmp_path / "results/latest")
-    assert stdout == f"The run so far is in {run.folder}.\n"
+    assert stdout == f"Partial results are in {run.folder}.\n"
     assert "ended-early" in [reason.code for reason in run.warnings]
     assert [op.value["step"] for op in run.ops() if op.process == "nemesis" and op.type == "ok"] == ["start", "stop"]
     assert "f1 pause" in (run.folder / "controller.log").read_text()

@@ -59,7 +59,7 @@ def test_an_option_needs_nothing_but_its_declaration(monkeypatch: pytest.MonkeyP
 
     assert CliRunner().invoke(echo, ["--settle", "0.25"]).output == "0.25\n"
     assert [CliRunner().invoke(echo, ["--settle", wrong]).exit_code for wrong in ("2", "nan")] == [2, 2]
-    with pytest.raises(UsageError, match="settle: from 0 to 1, not 2"):
+    with pytest.raises(UsageError, match="settle: must be from 0 to 1, not 2"):
         plan(settle=2)
 
 
@@ -105,34 +105,34 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ({"sead": 1}, "there is no keyword 'sead' (did you mean seed?)"),
+        ({"sead": 1}, "unknown keyword 'sead' (did you mean seed?)"),
         (
             {"time_limit": 30, "set": {}},
-            "(did you mean time_limit_s?)\nthere is no keyword 'set' (did you mean settings",
+            "(did you mean time_limit_s?)\nunknown keyword 'set' (did you mean settings",
         ),
-        ({"seed": "7"}, "seed: needs a whole number, not '7'"),
-        ({"seed": True}, "seed: needs a whole number, not True"),
-        ({"seed": -1}, "seed: from 0 to 2147483647, not -1"),
-        ({"time_limit_s": float("nan")}, "time_limit_s: from 1 to"),
+        ({"seed": "7"}, "seed: must be a whole number, not '7'"),
+        ({"seed": True}, "seed: must be a whole number, not True"),
+        ({"seed": -1}, "seed: must be from 0 to 2147483647, not -1"),
+        ({"time_limit_s": float("nan")}, "time_limit_s: must be from 1 to"),
         ({"time_limit_s": 2}, "`time_limit_s`"),
-        ({"never": "n1"}, "never: needs a list (each a string), not 'n1'"),
-        ({"trust": "no"}, "trust: needs True or False"),
-        ({"ssh": "putty"}, "ssh: needs 'paramiko' or 'openssh'"),
-        ({"hosts": ""}, "hosts: it is empty"),
-        ({"hosts": []}, "hosts: it is empty"),
-        ({"system": "etdc"}, "system: there is no 'etdc'"),
+        ({"never": "n1"}, "never: must be a list (each a string), not 'n1'"),
+        ({"trust": "no"}, "trust: must be True or False"),
+        ({"ssh": "putty"}, "ssh: must be 'paramiko' or 'openssh'"),
+        ({"hosts": ""}, "hosts: the value is empty"),
+        ({"hosts": []}, "hosts: the value is empty"),
+        ({"system": "etdc"}, "system: unknown system 'etdc'"),
         ({"store": "etcd"}, "`store` needs `candidate`"),
         ({"repeat": "times"}, "repeat: there is no schedule to repeat"),
-        ({"schedule": [KILL], "faults": ["pause"]}, "schedule: none of its faults is of the kind pause"),
+        ({"schedule": [KILL], "faults": ["pause"]}, "schedule: the schedule has no fault of type pause"),
         ({"hosts": ["a", "b", "c"]}, "add yes_i_own_these_hosts=True"),
-        ({"results": "/dev/null/runs"}, "choose another `results`"),
+        ({"results": "/dev/null/runs"}, "choose another folder with `results`"),
         ({"schedule": "gone.json"}, "`schedule` gone.json: there is no such file"),
-        ({"plan": "empty.toml"}, "or use `hosts`"),
+        ({"plan": "empty.toml"}, 'Pass hosts="lab:5"'),
         ({"faults": ["host-clock"]}, "add allow_host_clock=True"),
         ({"pypi": ["redis"]}, "`pypi` needs `store` and `candidate`"),
-        ({"system": "etcd", "lease_time_s": 3}, "`lease_time_s` does not go with the system etcd"),
-        ({"system": "zookeeper@3.9.4"}, "releases are not fetched"),
-        ({"hosts": "a,b,c", "ssh_config": "odd", "yes_i_own_these_hosts": True}, 'connect: ssh="openssh"'),
+        ({"system": "etcd", "lease_time_s": 3}, "`lease_time_s` cannot be combined with the system etcd"),
+        ({"system": "zookeeper@3.9.4"}, "does not download"),
+        ({"hosts": "a,b,c", "ssh_config": "odd", "yes_i_own_these_hosts": True}, 'use ssh="openssh"'),
     ],
 )
 def test_a_wrong_option_is_refused_by_its_keyword(options: dict[str, Any], error: str) -> None:

@@ -69,7 +69,7 @@ def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -
 
 
 def test_check_needs_a_list_of_guarantees(killed: onethrone.Run) -> None:
-    with pytest.raises(UsageError, match="guarantees: needs a list"):
+    with pytest.raises(UsageError, match="guarantees: must be a list"):
         onethrone.check(killed, guarantees="module:promise")
 
 
@@ -95,12 +95,12 @@ def test_what_is_no_run_is_refused(read: Any) -> None:
     ("options", "error"),
     [
         ({"bug": "half-qorum"}, "Did you mean half-quorum"),
-        ({"servers": 2}, "servers: from 3 to 99"),
-        ({"servers": 3, "observers": 1}, "2 servers have a vote"),
+        ({"servers": 2}, "servers: must be from 3 to 99"),
+        ({"servers": 3, "observers": 1}, "the cluster has 2"),
         ({"time_limit_s": 2}, "too short|at least"),
-        ({"time_limit_s": 90_000}, "time_limit_s: at most 86400"),
+        ({"time_limit_s": 90_000}, "time_limit_s: must be at most 86400"),
         ({"repeat": "times"}, "no schedule to repeat"),
-        ({"schedule": [KILL | {"targets": "waiting"}]}, "^schedule: f1: waiting needs candidates"),
+        ({"schedule": [KILL | {"targets": "waiting"}]}, "^schedule: f1: waiting only applies to candidates"),
     ],
 )
 def test_a_wrong_simulation_is_refused_and_leaves_nothing(options: dict[str, Any], error: str) -> None:

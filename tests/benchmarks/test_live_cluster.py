@@ -30,7 +30,9 @@ PROGRAM = "import onethrone\nwith onethrone.Cluster(hosts='lab:3'): print('ready
 def test_a_cluster_is_ready_in_at_most_twice_the_time_that_run_needs_to_its_first_leader(tmp_path: Path) -> None:
     run_s, cluster_s = [], []
     for _ in range(STARTS):
-        run_s.append(seconds_until([*ONETHRONE, "run", "--hosts", "lab:3", "-v"], " leads epoch 1", tmp_path))
+        run_s.append(
+            seconds_until([*ONETHRONE, "run", "--hosts", "lab:3", "-v"], " became leader in epoch 1", tmp_path)
+        )
         cluster_s.append(seconds_until([sys.executable, "-c", PROGRAM], "ready", tmp_path))
     run, cluster = statistics.median(run_s), statistics.median(cluster_s)
     print(json.dumps({"benchmark": "live_cluster_start", "run_s": round(run, 2), "cluster_s": round(cluster, 2)}))

@@ -44,7 +44,7 @@ HOSTS = ["n1", "n2", "n3", "n4", "n5"]
 def verdict(times: list[int]) -> Verdict:
     """A run that broke a promise every minute."""
     violations = [Violation("evidence", f"no quorum, {n}", [40 * n], ["n1"], [], t) for n, t in enumerate(times, 1)]
-    return verdict_with(*violations, summary="Invalid: 60 times.")
+    return verdict_with(*violations, summary="FAILED: 60 times.")
 
 
 def chatter(seconds: int) -> Exchange:

@@ -44,7 +44,7 @@ def compare(seeds: int) -> Counter[str]:
         ops = sorted(calls(rng, rng.randint(2, 9), rng.randint(0, 3), 0.12), key=lambda op: op["time"])
         enforced_opt_ins, is_dirty = ["linearizable-reads"] * (rng.random() < 0.6), rng.random() < 0.3
         run: Any = SimpleNamespace(
-            enforced_opt_ins=enforced_opt_ins,
+            claimed=enforced_opt_ins,  # the referee reads the history's key
             unchecked={"linearizable-reads"} - {*enforced_opt_ins},
             dirty_reads=is_dirty,
         )

@@ -44,15 +44,15 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_was_v
     assert {*verdict.violated} >= {"unique-leader", "convergence"}
     assert verdict.violations[0].guarantee == "convergence"
     first = next(v for v in verdict.violations if catalog.guarantees()[v.guarantee].category == "safety")
-    assert verdict.summary.startswith("Invalid: Two leaders in epoch 1. ")
-    assert f"The worst violation, at {first.time / 1e9:g} s: {first.message}." in verdict.summary
+    assert verdict.summary.startswith("FAILED: Two leaders in epoch 1. ")
+    assert f"Worst violation, at {first.time / 1e9:g} s: {first.message}." in verdict.summary
 
 
 def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> None:
     verdict = check(HISTORIES / "bad-majority-without-a-leader.jsonl")
-    assert "Under test: onethrone." in verdict.summary
+    assert "System under test: onethrone." in verdict.summary
     assert verdict.violations[0].message in verdict.summary
-    assert "Broken: convergence. At " in verdict.summary
+    assert "Violated: convergence. At " in verdict.summary
 
 
 def test_a_system_that_0_1_could_not_check_by_best_history_is_checked_by_neither_of_its_parts(tmp_path: Path) -> None:

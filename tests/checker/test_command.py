@@ -29,11 +29,11 @@ def test_the_exit_code_is_the_verdict(name: str, code: int) -> None:
 def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
     result = CliRunner().invoke(command, ["-v", str(HISTORIES / "bad-leader-without-quorum-stays.jsonl")])
     lines = result.stdout.splitlines()
-    assert lines[0].startswith("Invalid: n3 stayed leader for ")
-    assert "Broken: stepping-down. At 3.72 s: n3 led epoch 1 without a quorum" in lines[0]
+    assert lines[0].startswith("FAILED: n3 stayed leader for ")
+    assert "Violated: stepping-down. At 3.72 s: n3 stayed leader of epoch 1 without a quorum" in lines[0]
     assert any(line.split()[:2] == ["stepping-down", "FAILED"] for line in lines)
     assert any(line.split()[:2] == ["epochs", "passed"] for line in lines)
-    assert "n3, the leader, is cut off from n1 and n2 (until" in result.stdout
+    assert "n3, the leader, is isolated from n1 and n2 (until" in result.stdout
     assert "ops 10, 21, 32; servers n3" in result.stdout
 
 
@@ -50,7 +50,7 @@ def test_garbage_is_an_error_with_file_and_line_and_no_traceback(tmp_path: Path)
     result = CliRunner().invoke(command, [str(tmp_path)])
     assert result.exit_code == 254
     assert result.stdout == ""
-    assert result.stderr.startswith(f"onethrone: {tmp_path}/history.jsonl:1: not an op: ")
+    assert result.stderr.startswith(f"onethrone: {tmp_path}/history.jsonl:1: not a valid op: ")
     assert result.stderr.count("\n") == 1
 
 
@@ -61,7 +61,7 @@ def test_a_path_without_a_history_is_an_error_that_says_what_to_give(tmp_path: P
     result = CliRunner().invoke(command, [str(tmp_path / name)])
     assert result.exit_code == 254
     assert "Traceback" not in result.output
-    assert "give a run's folder or a history file" in result.stderr
+    assert "specify a run folder or a history file" in result.stderr
 
 
 def test_a_run_folder_is_checked_by_its_history(tmp_path: Path) -> None:
@@ -87,7 +87,7 @@ def test_bytes_of_no_text_at_the_end_are_an_error_with_the_line(tmp_path: Path) 
         file.write(b'{"index": 99, "time": 0, "process": "\xff\xfe"}\n')
     result = CliRunner().invoke(command, [str(tmp_path)])
     assert result.exit_code == 254
-    assert "not an op: " in result.stderr
+    assert "not a valid op: " in result.stderr
 
 
 @pytest.mark.parametrize("name", ["good-run", "bad-two-leaders-in-one-epoch", "inconclusive-cut-off"])
@@ -115,4 +115,4 @@ def test_brackets_nested_thousands_deep_are_an_error_with_its_line(tmp_path: Pat
     (tmp_path / "history.jsonl").write_text((HISTORIES / "good-run.jsonl").read_text().splitlines()[0] + "\n" + deep)
     result = CliRunner().invoke(command, [str(tmp_path)])
     assert result.exit_code == 254, result.output
-    assert f"{tmp_path}/history.jsonl:2: not an op: " in result.stderr
+    assert f"{tmp_path}/history.jsonl:2: not a valid op: " in result.stderr

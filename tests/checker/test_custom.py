@@ -32,14 +32,14 @@ def test_a_violation_fails_the_run(tmp_path: Path) -> None:
     (violation,) = verdict.violations
     assert (violation.guarantee, violation.code, violation.servers) == ("mine", "own:mine", ["n2"])
     assert (violation.time, len(violation.ops)) == (2_600_000_000, 1)
-    assert verdict.summary.startswith("Invalid: Your promise mine was broken. At 2.6 s: put k failed.")
+    assert verdict.summary.startswith("FAILED: Your guarantee mine was violated. At 2.6 s: put k failed.")
     assert verdict.to_dict()["results"]["mine"]["description"] == "Every put succeeds."
 
 
 def test_a_guarantee_that_holds_is_named(tmp_path: Path) -> None:
     verdict = checked(with_put("ok"), tmp_path)
     assert verdict.valid is True
-    assert "Your promise mine held." in verdict.summary
+    assert "Your guarantee mine held." in verdict.summary
 
 
 def test_a_guarantee_reads_plain_values_as_often_as_it_likes(tmp_path: Path) -> None:
@@ -58,7 +58,7 @@ def test_a_guarantee_reads_plain_values_as_often_as_it_likes(tmp_path: Path) -> 
         (lambda ops: sys.exit(0), "SystemExit"),
         (lambda ops: False, "this one returned bool"),
         (lambda ops: ["lost"], "not str"),
-        (lambda ops: [Violation("lost", [3])], "have to be ops of the history"),  # type: ignore[list-item]
+        (lambda ops: [Violation("lost", [3])], "must be ops from the history"),  # type: ignore[list-item]
         (lambda: None, "TypeError"),
     ],
 )

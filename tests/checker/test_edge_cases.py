@@ -48,14 +48,14 @@ def test_a_leader_behind_its_quorum_is_named_with_its_system_and_those_ahead(tmp
     (violation,) = violations(builder, "leader-history", tmp_path)
     assert violation.servers == ["n1", "n2", "n3"]
     assert violation.message.startswith("n3 leads")
-    assert violation.message.endswith("; involved: n1 (Ours), n2 (Ours) and n3 (Theirs)")
+    assert violation.message.endswith("; servers involved: n1 (Ours), n2 (Ours) and n3 (Theirs)")
 
 
 def test_connections_that_stayed_silent_after_a_fault_are_noted(tmp_path: Path) -> None:
     builder = good()
     over = next(op for op in builder.ops if (op.f, op.type) == ("partition", "ok") and op.value["step"] == "stop")
     over.value["evidence"] = {"n1": {"silent_ms": {"10.42.0.3:3888": 1500}}}
-    assert "up to 1.5 s away on port 3888" in builder.check(tmp_path).notes[0]
+    assert "up to 1.5 s on port 3888" in builder.check(tmp_path).notes[0]
 
 
 def test_votes_are_counted_when_they_are_given(tmp_path: Path) -> None:

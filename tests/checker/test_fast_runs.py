@@ -43,8 +43,10 @@ def test_only_a_wait_beyond_the_users_own_deadline_counts(
     assert (verdict.valid, verdict.violated) == (not violated, violated)
     assert [miss["code"] for miss in verdict.to_dict().get("fast_misses", [])] == listed
     for text in (verdict.summary, verdict.caveats):
-        assert "divided by 10, but the bounds are those of your own settings: 12 s for convergence and 6 s" in text
-        assert ("1 wait missed only the shorter bound" in text) is bool(listed)
+        assert (
+            "shortened 10x, but the deadlines are based on your normal timeouts: 12 s for convergence and 6 s" in text
+        )
+        assert ("In 1 case, only the deadline for the shortened timeouts" in text) is bool(listed)
 
 
 def test_the_verdict_of_any_other_run_says_nothing_of_speed(tmp_path: Path) -> None:

@@ -66,7 +66,7 @@ def test_servers_that_say_only_their_roles_violate_nothing_and_show_nothing(tmp_
     builder.end(at=9.0)
     verdict = builder.check(tmp_path)
     assert (list(verdict.violated), verdict.valid) == ([], "unknown")
-    assert "no leader was ever established" in verdict.reasons
+    assert "no leader was ever elected" in verdict.reasons
 
 
 @pytest.mark.parametrize(("leader", "wrong"), [("2", []), (2, []), ("3", ["evidence"]), (3, ["evidence"])])
@@ -93,7 +93,7 @@ def test_a_read_returns_a_number_or_null(result: Any, tmp_path: Path) -> None:
     builder = led()
     builder.create(1, at=1)
     builder.add(2, "ok", "read", [1, result], at=2, server="n1")
-    assert "has to be a number or null" in refused(builder, tmp_path)
+    assert "must be a number or null" in refused(builder, tmp_path)
 
 
 @pytest.mark.parametrize("process", ["controller", 0, "n9"])
@@ -101,7 +101,7 @@ def test_a_read_returns_a_number_or_null(result: Any, tmp_path: Path) -> None:
 def test_only_a_host_reports_what_a_server_does(process: int | str, f: str, tmp_path: Path) -> None:
     builder = led()
     builder.add(process, "info", f, {"role": "LOOKING"}, at=2)
-    assert f"{process!r} reports '{f}', but it is not a host of the run's ensemble" in refused(builder, tmp_path)
+    assert f"{process!r} reports '{f}', but it is not a host in the run's ensemble" in refused(builder, tmp_path)
 
 
 @pytest.mark.parametrize("process", ["controller", "n1", "n9", "7"])
@@ -109,7 +109,7 @@ def test_only_a_number_is_a_client(process: str, tmp_path: Path) -> None:
     """A create that is passed over would be a value that nobody misses."""
     builder = led()
     builder.add(process, "ok", "create", 7, at=2)
-    assert "it is not a client, which is a number" in refused(builder, tmp_path)
+    assert "it is not a client (client processes are numbers)" in refused(builder, tmp_path)
 
 
 @pytest.mark.parametrize("process", [0, "n1", "n9"])
@@ -140,13 +140,13 @@ def test_settings_from_which_a_deadline_of_centuries_follows_are_refused(
     settings: dict[str, Any], tmp_path: Path
 ) -> None:
     builder = led(settings={"tick_ms": 100, "init_limit": 5, "sync_limit": 2} | settings)
-    assert "settings: a bound that follows from them is above" in refused(builder, tmp_path)
+    assert "settings: these values result in a deadline of more than" in refused(builder, tmp_path)
 
 
 @pytest.mark.parametrize("sid", ["9" * 5000, "٣", "x"])
 def test_a_weight_is_of_a_sid(sid: str, tmp_path: Path) -> None:
     rule = {"kind": "hierarchical", "groups": {"a": [1, 2, 3]}, "weights": {sid: 1}}
-    assert "is not a sid" in refused(led(quorum=rule), tmp_path)
+    assert "is not a server ID" in refused(led(quorum=rule), tmp_path)
 
 
 def test_what_a_refusal_quotes_is_one_short_line_whatever_the_history_says(tmp_path: Path) -> None:

@@ -25,8 +25,13 @@ def host_op(index: int, time: int, host_time: int | None = None, error: int | No
 
 def test_a_history_error_is_the_same_after_it_was_pickled(tmp_path: Path) -> None:
     """A pool of processes hands errors over this way, and waits forever for one that cannot be rebuilt."""
-    error = pickle.loads(pickle.dumps(HistoryError(tmp_path, 3, "not an op")))
-    assert (str(error), error.path, error.line, error.why) == (f"{tmp_path}:3: not an op", tmp_path, 3, "not an op")
+    error = pickle.loads(pickle.dumps(HistoryError(tmp_path, 3, "not a valid op")))
+    assert (str(error), error.path, error.line, error.why) == (
+        f"{tmp_path}:3: not a valid op",
+        tmp_path,
+        3,
+        "not a valid op",
+    )
 
 
 def test_what_is_written_is_read(tmp_path: Path) -> None:
@@ -155,7 +160,7 @@ def test_what_is_synced_is_on_the_disk(tmp_path: Path, monkeypatch: pytest.Monke
 def test_a_pipe_is_refused_and_not_left_open(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
     os.mkfifo(path)
-    with pytest.raises(OSError, match="a pipe, not a file") as caught:
+    with pytest.raises(OSError, match="a pipe, not a regular file") as caught:
         open_file(path)
     opened = [os.path.realpath(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd")]
     assert str(path) not in opened, caught.value
@@ -181,7 +186,7 @@ def test_missing_indexes_are_counted(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("index", "message"),
-    [(-1, "index -1 comes after index 0"), (0, "index 0 comes after index 0"), (10**30, "above 2^60")],
+    [(-1, "index -1 comes after index 0"), (0, "index 0 comes after index 0"), (10**30, "the maximum is 2^60")],
 )
 def test_an_index_that_does_not_rise_or_is_none_is_refused_with_its_line(
     index: int, message: str, tmp_path: Path
@@ -199,7 +204,7 @@ def test_a_huge_file_without_newlines_is_refused_without_reading_it_all(tmp_path
     path = tmp_path / "history.jsonl"
     with path.open("wb") as file:
         file.truncate(1 << 30)  # sparse: a gigabyte of NULs
-    with pytest.raises(HistoryError, match=r":1: the line is longer than 16777216 bytes: not a history"):
+    with pytest.raises(HistoryError, match=r":1: the line is longer than 16777216 bytes, so this is not a history"):
         list(read(path))
 
 
@@ -208,12 +213,14 @@ def test_lines_are_counted_right_across_chunks(tmp_path: Path) -> None:
     lines = [encode(Op(i, i, "n1", "info", "state", "x" * 100)) for i in range(5000)]
     lines[4321] = b"{}\n"
     path.write_bytes(b"".join(lines))
-    with pytest.raises(HistoryError, match=r":4322: not an op"):
+    with pytest.raises(HistoryError, match=r":4322: not a valid op"):
         list(read(path))
 
 
 def test_a_folder_without_a_history_is_an_error_that_says_what_to_give(tmp_path: Path) -> None:
-    with pytest.raises(HistoryError, match="there is no history in this folder; give a run's folder or a history file"):
+    with pytest.raises(
+        HistoryError, match="there is no history in this folder; specify a run folder or a history file"
+    ):
         read(tmp_path)
     with pytest.raises(HistoryError, match="no such file"):
         read(tmp_path / "nothing")

@@ -54,10 +54,13 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
         (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write that clients had read."),
         (
             violation("lost-write", lost=2, acknowledged=9, diverged=1),
-            "The servers diverged; n1 lacks 2 of 9 acknowledged writes.",
+            "Lost 2 of 9 acknowledged writes on n1 (the servers diverged).",
         ),
-        (violation("no-leader", duration_s=17.2), "No primary for 17 s with a healthy majority."),
-        (violation("no-leader", duration_s=3.25, leaders=1), "No common primary for 3.2 s with a healthy majority."),
+        (violation("no-leader", duration_s=17.2), "No primary for 17 s despite a healthy majority."),
+        (
+            violation("no-leader", duration_s=3.25, leaders=1),
+            "No agreement on a primary for 3.2 s despite a healthy majority.",
+        ),
         (violation("two-leaders", "n1 n2", epoch=1), "Two primaries in term 1."),
     ],
 )
@@ -69,13 +72,13 @@ def test_a_value_that_several_reads_return_counts_once() -> None:
     reads = [
         violation("garbage-read", host, values=1, first=first) for host, first in (("n1", 7), ("n2", 7), ("n2", 9))
     ]
-    assert sentences(*reads) == ["Clients read 2 values that nobody wrote."]
+    assert sentences(*reads) == ["Clients read 2 values that no client wrote."]
 
 
 def test_servers_are_not_paired_with_the_epochs_of_others() -> None:
     first, second = violation("double-vote", "n1", epoch=3), violation("double-vote", "n2", epoch=1)
     assert sentences(first) == ["n1 voted twice in epoch 3."]
-    assert sentences(first, second) == ["n1 and n2 each voted twice within one epoch."]
+    assert sentences(first, second) == ["n1 and n2 each voted twice in the same epoch."]
 
 
 def test_the_epochs_of_different_groups_are_not_listed_together() -> None:

@@ -116,15 +116,15 @@ def test_a_candidate_that_exits_has_not_crashed(tmp_path: Path) -> None:
 
 def test_a_limit_is_shown_with_its_length_and_the_advice_to_fence(tmp_path: Path) -> None:
     verdict = paused_leader(stops_at=45).check(tmp_path)
-    assert "n2 and n3 both acted for 4.80 s after a candidate was paused. If that can do harm, fence" in verdict.summary
+    assert "n2 and n3 were both leader for 4.80 s because a candidate was paused. No lease can" in verdict.summary
     assert json.loads(verdict.to_json())["limits"][0]["explained_by"] == "paused"
-    assert "both acted for 4.80 s" in render(verdict).split("which are not violations:")[1]
+    assert "both leader for 4.80 s" in render(verdict).split("(not counted as violations):")[1]
 
 
 def test_an_overlap_that_is_only_reported_is_still_named(tmp_path: Path) -> None:
     verdict = handover(stops_at=60, run={"unjudged": ["mutual-exclusion"]}).check(tmp_path)
     assert verdict.valid is True
-    assert "mutual-exclusion broke (not claimed" in verdict.headline
+    assert verdict.headline.startswith("PASSED WITH WARNINGS: n2 and n3 were both leader")
 
 
 @pytest.mark.parametrize(("host", "expected"), [("n2", "inconclusive: events-missing"), ("n4", "overlap")])
@@ -136,7 +136,7 @@ def test_a_missing_line_may_have_been_a_lead(host: str, expected: str, verdict_o
 
 @pytest.mark.parametrize(("change", "error"), [
     (lambda run: run.pop("lease"), 'n2 is a candidate, but the run op has no "lease"'),
-    (lambda run: run["lease"].update(duration_s=0), "duration_s has to be more than 0"),
+    (lambda run: run["lease"].update(duration_s=0), "duration_s must be greater than 0"),
     (lambda run: run["lease"].update(store="none"), "but the ensemble has participants"),
     (lambda run: run["ensemble"]["n2"].update(uses=["n3"]), "n2 uses 'n3', which is not a participant"),
     (lambda run: run["ensemble"]["n2"].update(role="observer"), "n2 reports 'act', but it is not a candidate"),
@@ -770,8 +770,8 @@ def test_an_expiry_that_is_not_enforced_is_only_mentioned(tmp_path: Path) -> Non
     builder = isolated_leader(25)
     del builder.ops[0].value["claimed"]
     verdict = builder.check(tmp_path)
-    assert verdict.summary.startswith("Valid: ")
-    assert "n2 acted 4.78 s after its lease had expired (lease-expiry is not claimed)." in verdict.summary
+    assert verdict.summary.startswith("PASSED: ")
+    assert "4.78 s after its lease had expired (lease-expiry is not enforced)." in verdict.summary
 
 
 # ---- takeover ----

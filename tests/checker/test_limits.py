@@ -24,7 +24,7 @@ def test_a_compressed_history_is_refused_only_if_it_is_large_and_expands_too_muc
     path = tmp_path / "history.jsonl.gz"
     path.write_bytes(gzip.compress(b"".join(map(encode, good().ops))))
     if refused:
-        with pytest.raises(HistoryError, match="times its size"):
+        with pytest.raises(HistoryError, match="times its compressed size"):
             check(path)
     else:
         assert check(path).valid is True

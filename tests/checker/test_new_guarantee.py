@@ -67,33 +67,33 @@ def test_it_is_listed_and_checks_a_run_that_is_older_than_itself(copy: Path) -> 
 
     output_of(copy, "report old")
     page = (copy / "old/report.html").read_text()
-    assert all(text in page for text in (sentence, STATEMENT, "The promise few-epochs broke"))
+    assert all(text in page for text in (sentence, STATEMENT, "The guarantee few-epochs was violated"))
 
 
 @pytest.mark.slow
 def test_a_run_that_violates_it_is_shrunk(copy: Path) -> None:
     summary = output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30", code=1)
-    assert re.search(r"Damage .* led in .*epoch", summary)
+    assert re.search(r"(FAILED:|Also ).* led in .*epoch", summary)
     command = "shrink results/latest --guarantee few-epochs --runs 3 --jobs 1 --out small --json"
     assert json.loads(output_of(copy, command))["guarantee"] == "few-epochs"
-    assert re.search(r" led in .*epoch.* The promise few-epochs broke", (copy / "small/explanation.txt").read_text())
+    assert re.search(r" led in .*epoch.* few-epochs was violated", (copy / "small/explanation.txt").read_text())
 
 
 def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last() -> None:
     known, later = (Violation("epochs", "", [], ["n1"], [], 1, code=code) for code in ("epoch-decreased", "from-0-9"))
     impact = impact_of([Result("epochs", False, [later, known])], ZAB)
-    assert [each.text for each in impact] == ["n1 went back to an earlier epoch.", "The promise epochs was broken."]
+    assert [each.text for each in impact] == ["n1 went back to an earlier epoch.", "The epochs guarantee was violated."]
     assert (catalog.guarantee_of("from-0-9"), catalog.severity_of("from-0-9")) == (None, None)
 
 
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [
-        ({"violation_types": ()}, "epochs: a promise needs violation_types"),
-        ({"name": "Few epochs"}, "lowercase words with hyphens"),
-        ({"category": "saftey"}, "category has to be one of safety, liveness"),
-        ({"needs": ("luck",)}, "needs has to be one of"),
-        ({"statement": "No {server} fails."}, "may only contain {leader} and {epoch}"),
+        ({"violation_types": ()}, "epochs: a guarantee needs at least one"),
+        ({"name": "Few epochs"}, "lowercase words joined by hyphens"),
+        ({"category": "saftey"}, "category must be one of safety, liveness"),
+        ({"needs": ("luck",)}, "needs must be one of"),
+        ({"statement": "No {server} fails."}, "may only contain the placeholders {leader} and {epoch}"),
     ],
 )
 def test_a_mistake_in_a_declaration_is_named_at_once(mistake: dict[str, Any], message: str) -> None:
@@ -118,10 +118,10 @@ FORGOTTEN = dataclasses.replace(epochs.EPOCH_DECREASED, code="forgotten")
 @pytest.mark.parametrize(
     ("names", "message"),
     [
-        ({}, "has to end with GUARANTEE"),
+        ({}, "must end with GUARANTEE"),
         (
             {"GUARANTEE": dataclasses.replace(epochs.GUARANTEE, name="new")},
-            "more than one promise declares epoch-decreased",
+            "more than one guarantee declares epoch-decreased",
         ),
         ({"GUARANTEE": epochs.GUARANTEE, "FORGOTTEN": FORGOTTEN}, "FORGOTTEN is missing from the violation_types"),
     ],

@@ -20,7 +20,7 @@ PLANTED = {
     "a leader must step down at once": ("servers", "schema.RunOp.stepping_down_ns", 0),
     "no mild wait is too long": ("members", "waits.Wait.is_overdue", False),
     "there is no harsh reading": ("servers", "waits._harsh_overruns", lambda *_: []),
-    "nothing is in doubt": ("servers", "facts.loading.DOUBTS", ()),
+    "nothing is in doubt": ("servers", "facts.loading.UNCERTAINTY_SOURCES", ()),
     "no host is starved": ("servers", "facts.starvation.periods", lambda _: []),
     "no server waits for a CPU": ("servers", "facts.cpu_waits.CpuDelay.explained_ns", lambda *_: 0),
     "nothing is gray": ("servers", "facts.conditions.Majority.is_gray", False),

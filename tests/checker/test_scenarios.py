@@ -218,4 +218,4 @@ def test_a_scenario_that_was_impossible_or_not_generated_is_among_what_was_not_t
     verdict = led_by_n1(impossible_scenarios={"long-partition": "it needs a partition"}).check(tmp_path)
     assert list(verdict.untestable.scenarios) == ["it", "long-partition"]
     assert verdict.untestable.scenarios["long-partition"] == "it needs a partition"
-    assert "long cut" in verdict.summary
+    assert "long partition" in verdict.summary

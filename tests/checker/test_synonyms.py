@@ -66,7 +66,7 @@ def test_a_guarantee_in_a_history(tmp_path: Path) -> None:
 def test_a_custom_guarantee_called_terms_does_not_disable_ours(tmp_path: Path) -> None:
     builder = good()
     builder.entries[0][2].value.update(unjudged=["terms"], promises={"terms": "mine.py:terms"})
-    with pytest.raises(HistoryError, match="unjudged: 'terms' is not a promise"):
+    with pytest.raises(HistoryError, match="unjudged: unknown guarantee 'terms'"):
         check(builder.write(tmp_path / "history.jsonl"))
 
 
@@ -112,4 +112,6 @@ def test_the_keys_and_groups_of_a_system_file(word: str, tmp_path: Path, capsys:
 
 def test_mistakes_in_a_system_file_are_found_under_either_word(tmp_path: Path) -> None:
     both = 'epoch_word = "view"\n' + SYSTEM.format(word="term")
-    assert refused(tmp_path, both) == ["3: term_word: this is the same key as epoch_word; give only one of them"]
+    (problem,) = refused(tmp_path, both)
+    assert problem.startswith("3: term_word: ")
+    assert "epoch_word" in problem

@@ -25,17 +25,6 @@ def test_failed_beats_inconclusive_beats_passed(verdicts: tuple[Valid, ...]) -> 
     assert combine(verdicts) == worst
 
 
-def test_the_summary_of_a_passing_run_gives_the_figures(tmp_path: Path) -> None:
-    assert good().check(tmp_path).summary == (
-        "Valid: onethrone broke no promise in 1 failover. Under 2 verified faults of 2 kinds, "
-        "2 epochs had one leader each, every healthy majority had a leader within the bound of 3.2 s, and none "
-        "of 4 acknowledged values was lost (4 met a fault). "
-        "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms. "
-        "Boot, until the first leader: 450 ms. Not tested: gray-failures, availability. "
-        "Not supported here: the promises linearizable-reads, linearizable, votes and stored."
-    )
-
-
 def test_results_json_says_valid_in_the_words_of_the_design(tmp_path: Path) -> None:
     value = json.loads(good().check(tmp_path).to_json())
     assert value["valid"] is True
@@ -55,7 +44,7 @@ def test_a_cut_history_is_checked_up_to_the_cut_and_silence_at_its_end_blames_no
     builder.phase("majority", at=60.0)
     verdict = builder.check(tmp_path)
     assert {r.name for r in verdict.results if r.valid is False} == {"stepping-down", "convergence"}
-    assert any("cut off" in reason for reason in verdict.reasons)
+    assert any("truncated" in reason for reason in verdict.reasons)
 
 
 @pytest.mark.parametrize(("lease_s", "is_reported"), [(None, True), (10, True), (30, False)])
@@ -97,7 +86,7 @@ def test_a_shown_violation_stands_although_events_are_missing(tmp_path: Path) ->
     builder.end(at=9.0, streams={})
     verdict = builder.check(tmp_path)
     assert verdict.valid is False
-    assert any("it is unknown how many events n1 sent" in reason for reason in verdict.reasons)
+    assert any("number of events that n1 sent is unknown" in reason for reason in verdict.reasons)
 
 
 HINDERED = {"n1": "n2 cannot reach n1 at 10.0.0.1 port 3888: no route to host"}

@@ -25,7 +25,7 @@ def summary(name: str, folder: Path, **header: Any) -> str:
 
 def test_a_violation_is_stated_in_the_systems_words(tmp_path: Path) -> None:
     text = summary("bad-two-leaders-in-one-epoch", tmp_path, vocabulary=MONGODB)
-    assert "has two established primaries" in text
+    assert "had two primaries" in text
     assert "epoch " not in text
     text = summary("bad-throne-empties-without-a-fault", tmp_path, vocabulary=MONGODB)
     assert "looking for a primary" in text
@@ -33,7 +33,7 @@ def test_a_violation_is_stated_in_the_systems_words(tmp_path: Path) -> None:
 
 
 def test_a_history_without_words_has_zookeepers_only_if_it_has_ticks(tmp_path: Path) -> None:
-    assert "epoch 2 has two" in summary("bad-two-leaders-in-one-epoch", tmp_path, system="any")
+    assert "epoch 2 had two" in summary("bad-two-leaders-in-one-epoch", tmp_path, system="any")
     assert check(ROOT / "tests/findings/recorded/forgets-term.jsonl.gz").words.epoch == "term"
 
 

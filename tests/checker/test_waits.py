@@ -525,15 +525,15 @@ def test_the_first_line_says_what_was_violated_although_it_is_not_enforced(tmp_p
     builder.state("n2", at=10.1)
     verdict = checked(builder, tmp_path)
     assert verdict.valid is True
-    assert "unique-leader and convergence broke (not claimed" in verdict.headline
+    assert verdict.headline.startswith("PASSED WITH WARNINGS: Two leaders in epoch 1. No leader for 60 s")
 
 
 @pytest.mark.parametrize(
     ("standing_leader", "unchecked", "start"),
     [
-        (False, ["convergence"], "Valid:"),
-        (True, ["convergence"], "Valid: onethrone broke no claimed promise, but no failover was tested; convergence"),
-        (False, [], "Invalid"),
+        (False, ["convergence"], "PASSED:"),
+        (True, ["convergence"], "PASSED WITH WARNINGS: No leader for 60 s"),
+        (False, [], "FAILED"),
     ],
 )
 def test_an_outage_means_nothing_only_without_a_standing_leader_and_without_a_guarantee(
@@ -541,7 +541,7 @@ def test_an_outage_means_nothing_only_without_a_standing_leader_and_without_a_gu
 ) -> None:
     verdict = checked(outage(60, unjudged=unchecked, standing_leader=standing_leader), tmp_path)
     assert verdict.summary.startswith(start)
-    assert ("time without a leader" in verdict.summary) == (start != "Valid:")
+    assert ("time without a leader" in verdict.summary) == (start != "PASSED:")
 
 
 def falling_leaders(led_s: float, leaders: int = 3, **run: Any) -> HistoryBuilder:
@@ -560,8 +560,10 @@ def test_leaders_that_fall_at_once_only_stop_the_clock(tmp_path: Path) -> None:
     (violation,) = verdict.violations
     assert [violation.numbers[name] for name in ("duration_s", "waited_s", "brief_leaders")] == [6.2, 6.0, 2]
     assert violation.time == 6_300_000_000
-    assert verdict.headline == "Invalid: No lasting leader for 6.2 s with a healthy majority."
-    assert violation.message.endswith("2 leaders fell within 0.2 s; none of them leads: n1, n2, n3 are LOOKING")
+    assert verdict.headline == "FAILED: No stable leader for 6.2 s despite a healthy majority."
+    assert violation.message.endswith(
+        "2 leaders lost leadership within 0.2 s; none of them is leader: n1, n2, n3 are LOOKING"
+    )
 
 
 @pytest.mark.parametrize("proof", ["time", "write", "fault", "stall"])

@@ -164,7 +164,7 @@ def test_reports_of_a_host_out_of_their_own_order_show_no_fall(tmp_path: Path) -
     builder.end(at=3.0)
     verdict = builder.check(tmp_path)
     assert result(verdict, "epochs").valid == "unknown"
-    assert any("out of their host's order" in reason for reason in verdict.reasons)
+    assert any("out of order according to their host's clock" in reason for reason in verdict.reasons)
 
 
 def test_late_reports_do_not_hide_what_one_report_shows(tmp_path: Path) -> None:
@@ -349,7 +349,7 @@ def test_a_run_in_which_no_guarantee_is_checked_never_passes(tmp_path: Path) -> 
     (again := tmp_path / "again").mkdir()
     verdict = builder.check(again)
     assert verdict.valid == "unknown"
-    assert "no promise is judged" in verdict.reasons
+    assert "no guarantee is enforced" in verdict.reasons
 
 
 def test_counts_of_a_host_are_compared_with_each_other_and_not_with_the_history(tmp_path: Path) -> None:
@@ -416,10 +416,10 @@ START: tuple[str, Any, str] = ("nemesis", "invoke", "kill")
         (*STATE, {"role": "LOOKING", "accepted_epoch": -1}, {}, "$.accepted_epoch"),
         (*STATE, {"role": "LOOKING", "current_epoch": -1}, {}, "$.current_epoch"),
         (*STATE, {"role": "LEADING", "epoch": -1}, {}, "$.epoch"),
-        (*STATE, {"role": "LEADING", "evidence": {"votes": ["--1"]}}, {}, "evidence.votes: '--1' is not a sid"),
-        (*STATE, {"role": "LEADING", "evidence": {"votes": [True]}}, {}, "evidence.votes: True is not a sid"),
+        (*STATE, {"role": "LEADING", "evidence": {"votes": ["--1"]}}, {}, "evidence.votes: '--1' is not a server ID"),
+        (*STATE, {"role": "LEADING", "evidence": {"votes": [True]}}, {}, "evidence.votes: True is not a server ID"),
         (*STATE, {"role": "LEADING", "evidence": {"epoch_acks": {"x": 1}}}, {}, "evidence.epoch_acks: 'x'"),
-        (*STATE, {"role": "LEADING", "evidence": {"newleader_acks": 3}}, {}, "evidence.newleader_acks has to be"),
+        (*STATE, {"role": "LEADING", "evidence": {"newleader_acks": 3}}, {}, "evidence.newleader_acks must be"),
         (*STATE, {"role": "LOOKING"}, {"time_error": -1}, "$.time_error"),
         (*STATE, {"role": "LOOKING"}, {"host_time": 1 << 61}, "$.host_time"),
         (*START, {"step": "start"}, {}, "`fault`"),
@@ -430,9 +430,9 @@ START: tuple[str, Any, str] = ("nemesis", "invoke", "kill")
             "read",
             1,
             {"server": "server"},
-            "\"server\" has to be a host of the run's ensemble, not 'server'",
+            "\"server\" must be a host in the run's ensemble, not 'server'",
         ),
-        (3, "invoke", "create", 1, {"server": "n1"}, "'create' of 1 was invoked or answered before"),
+        (3, "invoke", "create", 1, {"server": "n1"}, "'create' of 1 was already invoked or completed"),
     ],
 )
 def test_a_value_that_makes_no_sense_is_refused_with_its_line(
@@ -465,7 +465,7 @@ def test_an_op_after_the_end_is_refused(process: Any, tmp_path: Path) -> None:
     f, value = extra_ops[process]
     with path.open("ab") as file:
         file.write(encode(Op(count, 10**10, process, "invoke" if process == 3 else "info", f, value)))
-    with pytest.raises(HistoryError, match='an op after "end"') as caught:
+    with pytest.raises(HistoryError, match='comes after "end"') as caught:
         check(path)
     assert caught.value.line == count + 1
 
@@ -475,7 +475,7 @@ def test_a_create_that_is_invoked_after_its_answer_is_refused_for_that(answer: s
     builder = good()
     builder.add(3, answer, "create", 77, at=3.5, server="n1")
     op = builder.add(3, "invoke", "create", 77, at=3.6, server="n1")
-    with pytest.raises(HistoryError, match="'create' of 77 was invoked or answered before") as caught:
+    with pytest.raises(HistoryError, match="'create' of 77 was already invoked or completed") as caught:
         builder.check(tmp_path)
     assert caught.value.line == op.index + 1
 
@@ -502,7 +502,7 @@ def test_a_leader_needs_no_epoch_unless_unique_leader_is_checked(tmp_path: Path)
     for op in builder.ops:
         if op.f == "state":
             op.value.pop("epoch", None)
-    with pytest.raises(HistoryError, match='needs its "epoch" if unique-leader is judged'):
+    with pytest.raises(HistoryError, match='must have an "epoch"'):
         builder.check(tmp_path)
     builder.ops[0].value["unjudged"] = ["unique-leader"]
     assert builder.check(tmp_path).valid is True

@@ -198,7 +198,7 @@ def test_error_has_the_line_and_the_key_of_the_old_plan(tmp_path: Path) -> None:
     plan = write(tmp_path / "plan.toml", '[nemesis]\nkinds = 3\n[bounds]\nconvergence_s = []\nlost_writes = "x"\n')
     with pytest.raises(UsageError) as error:
         plan_file.read(plan)
-    places = [line.partition(": needs")[0] for line in str(error.value).splitlines()]
+    places = [line.partition(": must be")[0] for line in str(error.value).splitlines()]
     assert places == [
         f"{plan}:2: [nemesis] kinds",
         f"{plan}:4: [bounds] convergence_s",

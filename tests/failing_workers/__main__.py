@@ -236,7 +236,7 @@ class Trial:
         summary = json.loads((folder / "summary.json").read_bytes())
         valid = not any(mode.breaks for mode in self.modes) or all(run.word != "inconclusive" for run in counted)
         if len(repeated - {""}) >= 3:  # whether those are many depends on which of them ran side by side
-            valid = valid and "runs were lost" not in summary["summary"]
+            valid = valid and "runs were discarded," not in summary["summary"]
         expectation = (0, True, "passed", None) if valid else (2, "unknown", "inconclusive", "error")
         cases = list(ET.parse(folder / "junit.xml").getroot().iter("testcase"))
         page = (folder / "report.html").read_text()
@@ -265,7 +265,7 @@ class Trial:
             if run.id not in page:
                 problems.append(f"report.html: {run.id} is not there")
         for mode in self.modes:
-            reason_start = f"the ensemble {self.workers[mode.name].ensemble} completed no run"
+            reason_start = f"no run completed on {self.workers[mode.name].ensemble}"
             if any(reason.startswith(reason_start) for reason in summary["inconclusive"]) != mode.at_once:
                 problems.append(
                     f"inconclusive: {'no ' if mode.at_once else ''}{reason_start!r}: {summary['inconclusive']}"

@@ -116,8 +116,8 @@ MODES = (
     ),
     FailureMode(
         "full", "a small disk of a host is full",
-        lambda worker, hit: worker.fill_disk(), LOST, refusal(r"full2: \d+ MB of disk are free"),
-        LabWorker.empty_disk, LabWorker.small_disk, refused=r"full2: \d+ MB of disk are free",
+        lambda worker, hit: worker.fill_disk(), LOST, refusal(r"full2: only \d+ MB of disk space is free"),
+        LabWorker.empty_disk, LabWorker.small_disk, refused=r"full2: only \d+ MB of disk space is free",
     ),
     FailureMode(
         "frozen", "every process of a host is stopped, until a run was refused",

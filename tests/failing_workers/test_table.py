@@ -23,9 +23,9 @@ def as_written(mode: FailureMode) -> list[ObservedRun]:
         "firewalled": "x cannot reach firewalled2",
         "wrongkey": "wrongkey2: the host key is",
         "cutoff": "x cannot reach cutoff2",
-        "killed": "its process was killed by SIGKILL",
+        "killed": "the process was killed by SIGKILL",
     }
-    why = reasons.get(mode.name, f"{mode.name}2: 1 MB of disk are free")
+    why = reasons.get(mode.name, f"{mode.name}2: only 1 MB of disk space is free")
     runs = [
         run(number, started, ended, end.code, end.word, harness=end.harness, why=why)
         for number, ((started, ended), end) in enumerate(zip(spans, expectation, strict=True), 1)

@@ -39,7 +39,7 @@ def test_it_fails_on_the_bad_release(tmp_path: Path) -> None:
     schedule = complete([{"type": "kill", "targets": "all", "for_s": 1.0}], servers=3, seed=7)
     test = pytest_file.write(load(PLAN), schedule, measured("epochs", 3, 3), "", tmp_path)
     done = run_pytest(test)
-    assert (done.returncode, "epochs is broken" in done.stdout) == (1, True), done.stdout + done.stderr
+    assert (done.returncode, "epochs was violated" in done.stdout) == (1, True), done.stdout + done.stderr
 
 
 @pytest.mark.long_journey
@@ -54,6 +54,6 @@ def test_it_comes_from_a_real_search_and_tells_the_releases_apart(tmp_path: Path
     written = tmp_path / json.loads(shrunk.stdout)["test"]
     test = shutil.copytree(written.parent, tmp_path / "project") / written.name
     bad = run_pytest(test)
-    assert (bad.returncode, "durability is broken" in bad.stdout) == (1, True), bad.stdout
+    assert (bad.returncode, "durability was violated" in bad.stdout) == (1, True), bad.stdout
     good = run_pytest(test, "--onethrone-system", "pysyncobj@0.3.17")
     assert good.returncode == 0, good.stdout

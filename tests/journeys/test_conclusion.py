@@ -16,7 +16,7 @@ from tests.support.terminal import Terminal
 
 RUNS = ["own server on hosts", "simulated and valid", "real system", "fast", "many groups", "Compose file", "lease"]
 RUNS += ["primary", "primary with Sentinels", "changed members", "interrupted"]
-WORDS = {True: "Valid", False: "Invalid", "unknown": "Unknown"}
+WORDS = {True: "PASSED", False: "FAILED", "unknown": "INCONCLUSIVE"}
 
 
 @pytest.fixture(autouse=True)
@@ -32,14 +32,14 @@ def test_a_verdict_is_short_and_leads_on(kind: str) -> None:
     result, *lines = output.split("\n\n")[-1].splitlines()
     rows = dict(re.split(r"\s{2,}", line.strip(), maxsplit=1) for line in lines)
     assert result.startswith(WORDS[verdict.valid])
-    assert verdict.cluster_under_test in result
+    assert verdict.cluster_under_test in result + rows["Tested"]
     assert len(" ".join([result, *lines]).split()) <= 70
     assert len(output.splitlines()) <= 18
-    assert {True: "Outage", False: "Damage", "unknown": "Reason"}[verdict.valid] in rows
+    assert {True: "Outage", False: "Violated", "unknown": "Reason"}[verdict.valid] in rows
     assert rows["Next"].startswith("onethrone ")
-    assert not [name for name in verdict.untestable.guarantees if f"promise {name}" in output]
+    assert not [name for name in verdict.untestable.guarantees if f"the {name} guarantee" in output]
     assert not [name for name in verdict.untestable.faults if name in rows.get("Not tested", "")]
-    assert all(name in result for name in verdict.violated) or len(verdict.violated) > 3
+    assert all(name in rows["Violated"] for name in verdict.violated)
     assert "\x1b" not in output
 
 
@@ -56,7 +56,7 @@ def test_what_a_primary_lost_is_shown_although_it_passes() -> None:
     assert harmed
     for run in harmed:
         output = onethrone("check", run).stdout
-        assert re.search(r"Damage .*(Lost|lacks) [\d,]+ of", output)
+        assert re.search(r"(FAILED|WARNINGS): .* lost [\d,]+ of", output)
         assert "none lost" not in output
 
 
@@ -66,4 +66,4 @@ def test_a_terminal_gets_the_result_in_color(no_color: str, is_red: bool, monkey
     history = ROOT / "tests/histories/bad-deaf-leader-stays.jsonl"
     with Terminal([*ONETHRONE, "check", str(history)], columns=120, rows=30) as terminal:
         assert terminal.ended() == 1
-        assert ("\x1b[1;31mInvalid: " in terminal.sent) is is_red
+        assert ("\x1b[1;31mFAILED: " in terminal.sent) is is_red

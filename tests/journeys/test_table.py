@@ -77,8 +77,11 @@ class Run(NamedTuple):
 def gives_the_verdict(result: CommandResult, run: Run) -> None:
     """It may follow a story."""
     lines = result.expect(run.code).stdout.splitlines()
-    word = ("Valid", "Invalid", "Unknown")[run.code]
-    assert any(line.lstrip().startswith(word) for line in lines)
+    word = ("PASSED", "FAILED", "INCONCLUSIVE")[run.code]
+    if run.kind == "imported":  # its output describes the incident, and explains why there is no verdict
+        assert "Logs alone cannot prove" in result.stdout
+    else:
+        assert any(line.lstrip().startswith(word) for line in lines)
 
 
 def writes_a_page(result: CommandResult, run: Run) -> None:
@@ -88,8 +91,8 @@ def writes_a_page(result: CommandResult, run: Run) -> None:
 
 def prints_markdown(result: CommandResult, run: Run) -> None:
     headline = result.expect(0).stdout.partition("\n")[0]
-    unknown = "## etcd: \\w+ lost the lead" if run.kind == "imported" else "## (.*: )?Unknown"
-    assert re.match(("## (.*: )?Valid", "## (?!.*(Valid|Unknown))", unknown)[run.code], headline)
+    unknown = "## etcd: \\w+ lost leadership" if run.kind == "imported" else "## (.*: )?INCONCLUSIVE"
+    assert re.match(("## (.*: )?PASSED", "## (?!.*(PASSED|INCONCLUSIVE))", unknown)[run.code], headline)
 
 
 def keeps_the_verdict_when_unpacked(result: CommandResult, run: Run) -> None:

@@ -40,7 +40,7 @@ def test_later_random_faults_of_a_live_cluster_hit_the_server_of_the_first() -> 
 def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None:
     first, *later = of_data(lease_generator.generate(1, lease_generator.Roles(3, 2, DATA, ()), 4.0, 150.0))
     assert (first.targets, {fault.targets for fault in later}) == ("store-leader", {f"@{first.id}"})
-    with pytest.raises(ScheduleError, match="only for a store of 3 or more"):
+    with pytest.raises(ScheduleError, match="a lock service with at least 3 servers"):
         lease_generator.generate(1, lease_generator.Roles(1, 2, DATA, ()), 4.0, 150.0)
 
 

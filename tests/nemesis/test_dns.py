@@ -42,17 +42,17 @@ def test_the_history_and_the_report_say_whose_address_a_stale_answer_gave() -> N
     evidence = {"n2": {"names": {"etcd1": "n1"}, "addresses": stale, "owners": {"n1": "n2"}}}
     fields = FAULT_TYPES["dns"].verified_fields(fault.params, evidence)
     assert (fields["lookups"]["addresses"], fields["lookups"]["owners"]) == ({"etcd1": "10.42.0.2"}, {"etcd1": "n2"})
-    assert FAULT_TYPES["dns"].describe(True, ["n3"], fields) == "lookups of etcd1 on n3 lead to n2"
+    assert FAULT_TYPES["dns"].describe(True, ["n3"], fields) == "DNS lookups of etcd1 on n3 resolve to n2"
 
 
 @pytest.mark.parametrize(
     ("params", "text"),
     [
-        ({"answer": "slow"}, "needs delay_s"),
-        ({"delay_s": 1}, 'only to answer = "slow"'),
-        ({"address": "swap"}, 'only to answer = "stale"'),
-        ({"names": "etcd1"}, "there is no target 'etcd1'"),
-        ({"names": ["n1"]}, "is not a target"),
+        ({"answer": "slow"}, "needs the parameter delay_s"),
+        ({"delay_s": 1}, 'only applies to answer = "slow"'),
+        ({"address": "swap"}, 'only applies to answer = "stale"'),
+        ({"names": "etcd1"}, "unknown target 'etcd1'"),
+        ({"names": ["n1"]}, "is not a valid target"),
     ],
 )
 def test_wrong_parameters_are_named(params: dict[str, Any], text: str) -> None:

@@ -107,27 +107,35 @@ def test_undo_goes_to_the_hosts_that_acted() -> None:
         ({"type": "kill"}, "targets", "previous-leader"),
         ({"type": "kill", "targets": "boss"}, "targets", "previous-leader"),
         ({"type": "partition"}, "shape", "majorities-ring"),
-        ({"type": "partition", "shape": "isolate"}, "targets", "needs targets"),
-        ({"type": "kill", "targets": "leader", "shape": "halves"}, "shape", "takes no shape"),
-        ({"type": "loss", "shape": "halves"}, "params", "needs percent"),
-        ({"type": "loss", "shape": "halves", "params": {"percent": 120}}, "params.percent", "from 0.01 to 100"),
+        ({"type": "partition", "shape": "isolate"}, "targets", "needs a target"),
+        ({"type": "kill", "targets": "leader", "shape": "halves"}, "shape", "does not take a shape"),
+        ({"type": "loss", "shape": "halves"}, "params", "needs the parameter percent"),
+        ({"type": "loss", "shape": "halves", "params": {"percent": 120}}, "params.percent", "between 0.01 and 100"),
         ({"type": "loss", "shape": "halves", "params": {"percent": True}}, "params.percent", "not a number"),
         ({"type": "loss", "shape": "halves", "params": {"percent": float("nan")}}, "params.percent", "not a number"),
         ({"type": "loss", "shape": "halves", "params": {"percent": 1, "x": 2}}, "params", "no parameter 'x'"),
         ({"type": "clock", "targets": "all", "params": {"change": "melt"}}, "params.change", "jump, skew"),
-        ({"type": "clock", "targets": "all", "params": {"change": "skew"}}, "params", "needs rate"),
-        ({"type": "clock", "targets": "all", "params": {"change": "freeze", "rate": 2}}, "params", "has no rate"),
+        ({"type": "clock", "targets": "all", "params": {"change": "skew"}}, "params", "needs the parameter rate"),
+        (
+            {"type": "clock", "targets": "all", "params": {"change": "freeze", "rate": 2}},
+            "params",
+            "does not take the parameter rate",
+        ),
         ({"type": "partition", "shape": "halves", "params": {"port": 28.5}}, "params.port", "not a whole number"),
-        ({"type": "partition-port", "shape": "halves"}, "params", "needs port"),
+        ({"type": "partition-port", "shape": "halves"}, "params", "needs the parameter port"),
         ({"type": "kill", "targets": "all", "params": {"port": 2888}}, "params", "no parameter 'port'"),
-        ({"type": "upgrade", "targets": "all", "params": {"version": "1; reboot"}}, "params.version", "a release"),
-        ({"type": "upgrade", "targets": "all", "params": {"version": "1.toml"}}, "params.version", "a release"),
-        ({"type": "upgrade", "targets": "all", "params": {"version": 2.1}}, "params.version", "in quotes"),
-        ({"type": "upgrade", "targets": "all", "params": {"version": "2.1"}}, "for_s", "has to end"),
-        ({"type": "kill", "targets": "all", "at_s": -1}, "at_s", "not a time"),
-        ({"type": "kill", "targets": "all", "at_s": float("nan")}, "at_s", "not a time"),
-        ({"type": "kill", "targets": "all", "for_s": 0}, "for_s", "not a length"),
-        ({"type": "kill", "targets": "all", "id": "f 1; reboot"}, "id", "letters, digits and _"),
+        (
+            {"type": "upgrade", "targets": "all", "params": {"version": "1; reboot"}},
+            "params.version",
+            "a version string",
+        ),
+        ({"type": "upgrade", "targets": "all", "params": {"version": "1.toml"}}, "params.version", "a version string"),
+        ({"type": "upgrade", "targets": "all", "params": {"version": 2.1}}, "params.version", "a version string"),
+        ({"type": "upgrade", "targets": "all", "params": {"version": "2.1"}}, "for_s", "needs a duration"),
+        ({"type": "kill", "targets": "all", "at_s": -1}, "at_s", "not a valid start time"),
+        ({"type": "kill", "targets": "all", "at_s": float("nan")}, "at_s", "not a valid start time"),
+        ({"type": "kill", "targets": "all", "for_s": 0}, "for_s", "not a valid duration"),
+        ({"type": "kill", "targets": "all", "id": "f 1; reboot"}, "id", "not a valid id"),
     ],
 )
 def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, Any], field: str, says: str) -> None:
@@ -147,8 +155,8 @@ def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
     spoiling = {"power-cut", "host-clock", "disk-full", "disk-slow", "disk-failing"}
     assert conflicts(["kill", "power-cut", "clock"]) == conflicts(FAULT_TYPES.keys() - spoiling) == []
     assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"])] == [
-        "power-cut and disk-full cannot be in one run",
-        "host-clock and clock cannot be in one run",
+        "power-cut and disk-full cannot be used in the same run",
+        "host-clock and clock cannot be used in the same run",
     ]
 
 

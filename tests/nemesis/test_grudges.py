@@ -123,5 +123,5 @@ def test_talk_is_hearing_both_ways(servers: list[str], data: st.DataObject) -> N
 def test_a_server_that_drops_itself_or_an_unknown_peer_is_refused() -> None:
     with pytest.raises(ValueError, match="its own packets"):
         grudges.grudge(["n1"], [("n1", "n1")])
-    with pytest.raises(ValueError, match="not both"):
+    with pytest.raises(ValueError, match="both servers must be among"):
         grudges.grudge(["n1"], [("n1", "n9")])

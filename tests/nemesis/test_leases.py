@@ -62,7 +62,7 @@ def test_only_the_store_has_a_quorum() -> None:
 
 def test_a_target_falls_back_within_its_role_and_says_so() -> None:
     idle = replace(VIEW, working=(), waiting=(), down=frozenset({"c3"}), leader=None)
-    assert pick("working", idle, rng_of(1, "f")) == (("c1",), "working (nobody acts: the one that acted last)")
+    assert pick("working", idle, rng_of(1, "f")) == (("c1",), "working (no leader: picked the most recent leader)")
     for seed in range(10):
         assert hit("waiting", replace(VIEW, waiting=()), seed)[0] in ("c1", "c2", "c4")
         assert hit("store-leader", idle, seed)[0] in STORES
@@ -87,7 +87,7 @@ def test_max_down_counts_each_role_by_itself() -> None:
     limits = Limits(max_down=1)
     partition = [{"drops": {"s1": ["c1"], "c1": ["s1"]}}]
     assert not limits.refuse(["s1", "c1"], partition, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
-    assert limits.refuse(["c1"], partition, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be broken")
+    assert limits.refuse(["c1"], partition, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be down")
     faults = [Fault(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["working", "store-leader", "waiting"])]
     _, refused = within(
         Schedule(
@@ -204,7 +204,7 @@ def test_each_fault_type_makes_a_schedule_by_itself(fault_type: str) -> None:
 def test_a_fault_type_hits_only_the_role_that_supports_it() -> None:
     faults = generate(1, Roles(3, 3, ("disk-slow",), ("clock",)), LEASE_S, 900.0).faults
     assert {(fault.type, role_of(fault.targets)) for fault in faults} == {("disk-slow", STORE), ("clock", CANDIDATE)}
-    with pytest.raises(ScheduleError, match="none of these kinds"):
+    with pytest.raises(ScheduleError, match="none of the selected fault types"):
         generate(1, Roles(0, 3, ("disk-slow",), ()), LEASE_S, 900.0)
 
 
@@ -218,7 +218,7 @@ def test_the_basic_scenes_of_candidates_keep_to_the_limits(limits: Limits) -> No
 def test_the_shortest_run_still_isolates_the_holder() -> None:
     last = generated(1, duration_s=32.0).faults[-1]
     assert (last.type, last.targets, last.for_s) == ("partition", "working", None)
-    with pytest.raises(TooShort, match="use 32 s or more"):
+    with pytest.raises(TooShort, match="use at least 32 s"):
         generated(1, duration_s=31.0)
 
 
@@ -231,17 +231,17 @@ def test_basic_faults_that_slow_failovers_leave_no_time_for_are_named(seed: int)
         return lease_generator.untried(cursor.recorded(), stores=1)
 
     assert untried(wait_s=0.5) == []
-    assert "graceful stop of the holder" in untried(wait_s=60.0)
-    assert "partition of the holder" not in untried(wait_s=60.0)  # the last fault always runs
+    assert "graceful stop of the lease holder" in untried(wait_s=60.0)
+    assert "partition of the lease holder" not in untried(wait_s=60.0)  # the last fault always runs
 
 
 def test_basic_faults_that_were_never_generated_are_named_too() -> None:
     no_pause = generated(1, stores=3, fault_types=("partition", "refuse", "kill", "stop", "slow-store"))
     assert lease_generator.untried(no_pause, 3) == [
-        f"pause of the {who}" for who in ("holder", "store", "store's leader")
+        f"pause of the {who}" for who in ("lease holder", "lock service", "lock service's leader")
     ]
-    assert {"kill of the store", "slow store for the holder"} <= {
+    assert {"kill of the lock service", "slow lock service for the lease holder"} <= {
         *lease_generator.untried(generated(1, duration_s=32.0), 1)
     }
     brief = replace(generated(1), faults=(Fault("f1", "kill", 3, LEASE_S / 2, "store"),))
-    assert "kill of the store" in lease_generator.untried(brief, 1)
+    assert "kill of the lock service" in lease_generator.untried(brief, 1)

@@ -88,7 +88,7 @@ def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_
     start = next(due for due in scheduler.timeline() if due.step == START)
     invoke, fail = scheduler.on_due(start, ClusterView(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
-    assert (fail.type, fail.error) == ("fail", "nobody to hit: leader (n2, which may never be hit)")
+    assert (fail.type, fail.error) == ("fail", "no server to target: leader (n2, which is protected by `never`)")
     assert isinstance(invoke, RecordOp)
     assert invoke.value["hosts"] == []
 
@@ -100,7 +100,7 @@ def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
     assert isinstance(scheduler.on_due(first, ClusterView(FIVE, leader="n1"))[1], Dispatch)
     _, fail = scheduler.on_due(second, ClusterView(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
-    assert fail.error == "n1 and n2 would be broken at the same time, and at most 1 server may be"
+    assert fail.error == "n1 and n2 would be down or degraded at the same time, but max_down is 1"
 
 
 YES, NO = HostAnswer(True, {}), HostAnswer(False, {}, "it does not start")
@@ -185,10 +185,10 @@ def test_a_schedule_says_of_each_fault_why_it_cannot_keep_to_the_limits() -> Non
         Fault("f4", "kill", 16.0, 4.0, "leader"),
         Fault("f5", "pause", 17.0, 1.0, "leader"),
     )
-    assert within(schedule(*faults), Limits(never=("n4",)), FIVE)[1] == {"f1": "n4 may never be hit"}
+    assert within(schedule(*faults), Limits(never=("n4",)), FIVE)[1] == {"f1": "`never` protects n4 from faults"}
     assert within(schedule(*faults), Limits(max_down=1), FIVE)[1] == {
-        "f3": "n1, n3 and n5 would be broken at the same time, and at most 1 server may be",
-        "f5": "with the faults beside it, 2 servers might be broken at the same time",
+        "f3": "n1, n3 and n5 would be down or degraded at the same time, but max_down is 1",
+        "f5": "together with overlapping faults, 2 servers could be down or degraded at the same time",
     }
 
 

@@ -24,12 +24,12 @@ DONE = HostAnswer(True, {})
 @pytest.mark.parametrize(
     ("fault", "error"),
     [
-        (ADD | {"targets": "leader"}, "leader is a member already"),
-        (REMOVE | {"targets": "followers"}, "changes one server"),
-        (REPLACE | {"targets": "n1, n2"}, "changes one server"),
+        (ADD | {"targets": "leader"}, "leader is already a member"),
+        (REMOVE | {"targets": "followers"}, "takes a single server"),
+        (REPLACE | {"targets": "n1, n2"}, "takes a single server"),
         (REMOVE | {"targets": "spare"}, "a spare server is not a member"),
-        (REMOVE | {"removed": "returns"}, "needs a length"),
-        (REPLACE | {"onto": "same", "removed": "running"}, "takes the place of the old one"),
+        (REMOVE | {"removed": "returns"}, "needs a duration"),
+        (REPLACE | {"onto": "same", "removed": "running"}, "the old server must be stopped"),
     ],
 )
 def test_a_change_that_makes_no_sense_is_refused(fault: dict[str, Any], error: str) -> None:

@@ -85,5 +85,5 @@ def test_a_generated_removal_is_skipped_if_an_earlier_addition_has_failed() -> N
     ("fault_type", "changes"), [(REMOVE, Changes()), (ADD, Changes(0)), (REPLACE, Changes(0, False))]
 )
 def test_a_fault_type_that_cannot_be_generated_is_refused(fault_type: str, changes: Changes) -> None:
-    with pytest.raises(ScheduleError, match=f"no {fault_type} can be drawn"):
+    with pytest.raises(ScheduleError, match=f"cannot generate {fault_type} faults"):
         generated(1, fault_types=[fault_type, "kill"], changes=changes)

@@ -51,7 +51,7 @@ def test_the_same_seed_generates_the_same_in_another_process_and_another_seed_an
 def test_a_fault_type_that_no_host_can_do_is_refused_by_name() -> None:
     with pytest.raises(ScheduleError, match="delay needs netem"):
         generator.check_fault_types(("delay",), ["nft"])
-    with pytest.raises(ScheduleError, match="there is no kind 'meteor'"):
+    with pytest.raises(ScheduleError, match="unknown fault type 'meteor'"):
         generator.check_fault_types(("meteor",), ["nft"])
 
 
@@ -59,7 +59,7 @@ def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None
     generated = generate(1, 5, fault_types=("delay", "kill"))
     refused = generated.refusals({"n1": {"netem": ""}, "n2": {"netem": "no netem", "delay-line": "too old"}})
     assert len(refused) == 1
-    assert refused[0].startswith("n2 cannot do delay (f")
+    assert refused[0].startswith("n2 cannot inject delay (f")
     assert refused[0].endswith("): no netem; too old")
 
 
@@ -68,7 +68,7 @@ def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None
 def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(phase_s: float, detect_s: float) -> None:
     with pytest.raises(ScheduleError) as caught:
         generate(1, 5, 1.0, recovery_s=phase_s, detect_s=detect_s)
-    least_s = float(re.findall(r"use (\S+) s or more", str(caught.value))[0])
+    least_s = float(re.findall(r"use at least (\S+) s", str(caught.value))[0])
     assert generate(1, 5, least_s, recovery_s=phase_s, detect_s=detect_s).faults
     if least_s > 20:
         with pytest.raises(ScheduleError):
@@ -76,7 +76,7 @@ def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(phase_s: 
 
 
 def test_too_short_or_too_small_is_refused_with_what_would_do() -> None:
-    with pytest.raises(ScheduleError, match="use 20 s or more"):
+    with pytest.raises(ScheduleError, match="use at least 20 s"):
         generate(1, 5, 10.0)
     with pytest.raises(ScheduleError, match="at least 3"):
         generate(1, 2)
@@ -116,12 +116,12 @@ def document(**changes: Any) -> tuple[dict[str, Any], dict[str, Any]]:
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        ({"type": "meteor"}, "s.json: faults[0] (f1): type: there is no kind 'meteor'"),
+        ({"type": "meteor"}, "s.json: faults[0] (f1): type: unknown fault type 'meteor'"),
         ({"at_s": "soon"}, "s.json: Expected `float`, got `str` - at `$.faults[0].at_s`"),
-        ({"targets": "boss"}, "s.json: faults[0] (f1): targets: there is no target 'boss'"),
+        ({"targets": "boss"}, "s.json: faults[0] (f1): targets: unknown target 'boss'"),
         ({"until_s": 9}, "s.json: Object contains unknown field `until_s`"),
-        ({"for_s": 33.0}, "s.json: fault f1: for_s: it lasts until 38 s, but has to be over by majority_at_s, 36 s"),
-        ({"at_s": 50.0, "for_s": None}, "s.json: fault f1: at_s: it lasts until 50 s"),
+        ({"for_s": 33.0}, "s.json: fault f1: for_s: the fault lasts until 38 s, but must end by majority_at_s (36 s)"),
+        ({"at_s": 50.0, "for_s": None}, "s.json: fault f1: at_s: the fault lasts until 50 s"),
     ],
 )
 def test_a_wrong_fault_is_named_with_file_place_and_field(change: dict[str, Any], says: str) -> None:
@@ -134,21 +134,24 @@ def test_a_wrong_fault_is_named_with_file_place_and_field(change: dict[str, Any]
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("{", "s.json: this is not JSON"),
-        ("[" * 100_000, "s.json: this is not JSON"),
-        ("[]", 's.json: a schedule is an object with a list of "faults"'),
-        (json.dumps(document(schema=9)[0]), "s.json: schema: 9 is not known"),
-        (json.dumps(document(majority_at_s=50)[0]), "s.json: 0 <= calm_s"),
+        ("{", "s.json: cannot read the schedule: invalid JSON"),
+        ("[" * 100_000, "s.json: cannot read the schedule: invalid JSON"),
+        ("[]", "s.json: a schedule must be a JSON object"),
+        (json.dumps(document(schema=9)[0]), "s.json: schema: unknown version 9"),
+        (json.dumps(document(majority_at_s=50)[0]), "s.json: the phases must be in order"),
         (json.dumps(document(seed="x")[0]), "s.json: Expected `int`, got `str` - at `$.seed`"),
         (json.dumps(document(length_s=60)[0]), "s.json: Object contains unknown field `length_s`"),
-        (json.dumps(document(seed=-5)[0]), "s.json: seed: from 0 to 2147483647, not -5"),
-        (json.dumps(document(seed=10**20)[0]), "s.json: seed: from 0 to 2147483647, not 100000000000000000000"),
-        (json.dumps(document(servers=1)[0]), "s.json: servers: from 2 to 99, not 1"),
-        (json.dumps(document(servers=1_000_000)[0]), "s.json: servers: from 2 to 99, not 1000000"),
-        (json.dumps(document(duration_s=1e308)[0]), "s.json: duration_s: from 0 to 604800, not 1e+308"),
-        (json.dumps(document(duration_s=float("inf"))[0]), "s.json: duration_s: from 0 to 604800, not inf"),
-        (json.dumps(document(duration_s=float("nan"))[0]), "s.json: duration_s: from 0 to 604800, not nan"),
-        (json.dumps(document(calm_s=float("nan"))[0]), "s.json: 0 <= calm_s"),
+        (json.dumps(document(seed=-5)[0]), "s.json: seed: must be between 0 and 2147483647, not -5"),
+        (
+            json.dumps(document(seed=10**20)[0]),
+            "s.json: seed: must be between 0 and 2147483647, not 100000000000000000000",
+        ),
+        (json.dumps(document(servers=1)[0]), "s.json: servers: must be between 2 and 99, not 1"),
+        (json.dumps(document(servers=1_000_000)[0]), "s.json: servers: must be between 2 and 99, not 1000000"),
+        (json.dumps(document(duration_s=1e308)[0]), "s.json: duration_s: must be between 0 and 604800, not 1e+308"),
+        (json.dumps(document(duration_s=float("inf"))[0]), "s.json: duration_s: must be between 0 and 604800, not inf"),
+        (json.dumps(document(duration_s=float("nan"))[0]), "s.json: duration_s: must be between 0 and 604800, not nan"),
+        (json.dumps(document(calm_s=float("nan"))[0]), "s.json: the phases must be in order"),
         (json.dumps(document(faults=[document()[1], document()[1]])[0]), "s.json: two faults have the id 'f1'"),
     ],
 )

@@ -86,7 +86,7 @@ def test_a_fault_that_hits_nobody_fails_and_is_not_sent() -> None:
     scheduler = scheduler_of(KILL)
     commands = due(scheduler, "start", "f1", held)
     assert summary(commands) == ["invoke start", "fail start"]
-    assert "nobody to hit" in str(notes(commands)[1].error)
+    assert "no server to target" in str(notes(commands)[1].error)
     assert due(scheduler, "stop", "f1") == []
 
 

@@ -66,15 +66,15 @@ def test_a_link_of_a_reference_to_nobody_is_not_picked_at_random() -> None:
 @pytest.mark.parametrize(
     ("targets", "error"),
     [
-        (("leeder",), "there is no target 'leeder'"),
-        (("leader,",), "there is no target ''"),
-        (("all except",), "there is no target 'all except'"),
-        (("host:",), "there is no target 'host:'"),
-        (("leader, reporter",), "reporter has to stand alone"),
-        (("leader preferring n1",), "only these targets have a choice"),
-        (("@f1",), "fault f1: targets: @f1: no fault f1 starts before it"),
-        (("all except @f2", "leader"), "no fault f2 starts before it"),
-        (("leader", "@f1.2"), "f1 is aimed only at leader"),
+        (("leeder",), "unknown target 'leeder'"),
+        (("leader,",), "unknown target ''"),
+        (("all except",), "unknown target 'all except'"),
+        (("host:",), "unknown target 'host:'"),
+        (("leader, reporter",), "reporter cannot be combined with other targets"),
+        (("leader preferring n1",), "`preferring` only works with"),
+        (("@f1",), "fault f1: targets: @f1: no earlier fault has the id f1"),
+        (("all except @f2", "leader"), "no earlier fault has the id f2"),
+        (("leader", "@f1.2"), "f1 only targets leader"),
     ],
 )
 def test_targets_that_mean_nothing_are_refused(targets: tuple[str, ...], error: str) -> None:
@@ -86,7 +86,7 @@ def test_targets_that_mean_nothing_are_refused(targets: tuple[str, ...], error: 
     ("first", "error"),
     [
         (Fault("f1", "partition", 1, 1, shape="halves"), "f1 has no targets"),
-        (Fault("f1", "rolling-restart", 1, 1, "oldest"), "f1 is several faults in a row"),
+        (Fault("f1", "rolling-restart", 1, 1, "oldest"), "f1 is a sequence of faults"),
     ],
 )
 def test_a_reference_needs_a_fault_with_one_set_of_targets(first: Fault, error: str) -> None:
@@ -98,7 +98,7 @@ def test_a_reference_needs_a_fault_with_one_set_of_targets(first: Fault, error: 
 def test_hosts_and_words_for_a_lease_are_found_inside_lists() -> None:
     schedule = kills("leader, n4", "all except working and host:n1")
     assert schedule.unknown_hosts(("n1", "n2", "n3")) == [
-        ("f1", "targets", "there is no host 'n4'; there are: n1, n2, n3")
+        ("f1", "targets", "unknown host 'n4'; the hosts are: n1, n2, n3")
     ]
     assert schedule.unknown_hosts(("n1", "n4")) == []
     assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(3, 0)] == [("f2", "working")]

@@ -33,9 +33,9 @@ def test_a_leader_who_leads_again_is_not_his_own_predecessor() -> None:
 def test_a_word_that_fits_nobody_falls_back_and_says_so() -> None:
     hosts, reason = chosen("leader", ClusterView(servers=FIVE))
     assert len(hosts) == 1
-    assert reason == "leader (nobody leads: a random one)"
+    assert reason == "leader (no leader: picked a random server)"
     assert chosen("leader", ClusterView(servers=FIVE, elected="n4")) == Targets(
-        ("n4",), "leader (nobody is established: the one just elected)"
+        ("n4",), "leader (no established leader: picked the newly elected server)"
     )
 
 

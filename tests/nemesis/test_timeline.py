@@ -151,17 +151,17 @@ def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        (schedule(replace(HELD, until="elected")), "until: there is no condition 'elected'; use 'converged'"),
-        (schedule(replace(NEXT, after="f1")), "after: there is no condition 'f1'"),
-        (schedule(replace(HELD, for_s=None)), "until: a fault that is held needs for_s"),
-        (schedule(replace(HELD, type="rolling-restart")), "until: a rolling-restart is several faults in a row"),
-        (schedule(until="ever"), "s.json: until: there is no condition 'ever'"),
-        (replace(schedule(until="converged"), full_recovery_at_s=5.0), "until: each recovery phase needs a length"),
-        (replace(schedule(until="converged"), duration_s=6.0), "until: each recovery phase needs a length"),
-        (schedule(replace(NEXT, at_s=6.0, for_s=None)), "fault f2: it has to start before its end, 6 s"),
-        (schedule(replace(NEXT, for_s=1e-9)), "fault f2: it has to start before its end"),
-        (schedule(HELD, limit_s=-1.0), "s.json: limit_s: from 0 to"),
-        (schedule(HELD, waited_s={"f1.stop": float("nan")}), "s.json: waited_s: 'f1.stop': from 0 to"),
+        (schedule(replace(HELD, until="elected")), "until: unknown condition 'elected'; use 'converged'"),
+        (schedule(replace(NEXT, after="f1")), "after: unknown condition 'f1'"),
+        (schedule(replace(HELD, for_s=None)), "until: a fault with `until` also needs for_s"),
+        (schedule(replace(HELD, type="rolling-restart")), "until: rolling-restart is a sequence"),
+        (schedule(until="ever"), "s.json: until: unknown condition 'ever'"),
+        (replace(schedule(until="converged"), full_recovery_at_s=5.0), "until: each recovery phase must last longer"),
+        (replace(schedule(until="converged"), duration_s=6.0), "until: each recovery phase must last longer"),
+        (schedule(replace(NEXT, at_s=6.0, for_s=None)), "fault f2: the fault must start before it ends at 6 s"),
+        (schedule(replace(NEXT, for_s=1e-9)), "fault f2: the fault must start before it ends"),
+        (schedule(HELD, limit_s=-1.0), "s.json: limit_s: must be between 0 and"),
+        (schedule(HELD, waited_s={"f1.stop": float("nan")}), "s.json: waited_s: 'f1.stop': must be between 0 and"),
     ],
 )
 def test_a_wrong_condition_is_named(wrong: Schedule, message: str) -> None:

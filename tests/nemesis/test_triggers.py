@@ -25,7 +25,7 @@ PARTITION = Fault("f1", "partition", 1.0, 1.5, "reporter", "isolate", when=ELECT
 KILL_LEADER = Fault("f1", "kill", 1.0, 1.5, "leader", when=ELECTED)
 
 BEGAN = HostAnswer(True, {"gone": True}, began=70_000_000, done=74_000_000, due=69_000_000)
-MISSED = HostAnswer(False, {}, "the event did not come within 2 s")
+MISSED = HostAnswer(False, {}, "the event did not occur within 2 s")
 NOBODY_KNOWS = HostAnswer(False, {}, "no answer", unknown=True, began=50_000_000)
 
 
@@ -82,7 +82,7 @@ def test_a_fault_whose_event_did_not_come_is_a_failure_with_the_reason_and_nothi
     [fail] = reported(scheduler, n1=MISSED, n2=MISSED, n3=MISSED)
     assert isinstance(fail, RecordOp)
     assert (fail.type, fail.value["step"]) == ("fail", "arm")
-    assert "the event did not come within 2 s" in str(fail.error)
+    assert "the event did not occur within 2 s" in str(fail.error)
     assert scheduler.undo_all() == []
 
 
@@ -156,7 +156,7 @@ def test_a_trigger_that_makes_no_sense_is_refused_with_its_field(when: dict[str,
 
 
 def test_there_is_no_reporter_without_an_event() -> None:
-    with pytest.raises(FaultError, match="needs an event"):
+    with pytest.raises(FaultError, match="waits for an event"):
         check(Fault("f1", "kill", 1.0, 1.0, "reporter"))
 
 
@@ -183,7 +183,7 @@ def test_a_trigger_that_could_begin_too_late_to_be_over_is_refused() -> None:
     text = Schedule(
         seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=4.0, full_recovery_at_s=7.0, faults=(KILL,)
     ).to_json()
-    with pytest.raises(ScheduleError, match=r"lasts until 4\.5 s, but has to be over by majority_at_s"):
+    with pytest.raises(ScheduleError, match=r"lasts until 4\.5 s, but must end by majority_at_s"):
         parse(text)
 
 
@@ -288,7 +288,7 @@ def test_an_event_that_does_not_come_in_time_is_missed_and_one_that_just_came_is
     triggers, outcomes = Triggers(timers.later), list[str]()
     arm(triggers, events, outcomes)
     timers.pass_by()
-    assert outcomes == ["the event did not come within 5 s"]
+    assert outcomes == ["the event did not occur within 5 s"]
     arm(triggers, events, outcomes)
     write(events, "b serves\n")
     timers.pass_by()

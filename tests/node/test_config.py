@@ -77,8 +77,8 @@ def test_dynamic_config_file_holds_the_servers(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("dynamic", "where", "expected"),
     [
-        (THREE + "version=100000000\n", "dynamic:4: version", "no version inside"),
-        (THREE + "tickTime=5\n", "dynamic:4: tickTime", "servers, groups and weights only"),
+        (THREE + "version=100000000\n", "dynamic:4: version", "must not contain a version"),
+        (THREE + "tickTime=5\n", "dynamic:4: tickTime", "only contain servers, groups and weights"),
         (THREE + "#\nx=\\u00\n", "dynamic:5", "hexadecimal"),
     ],
 )
@@ -91,7 +91,7 @@ def test_an_error_in_the_dynamic_file_names_that_file(tmp_path: Path, dynamic: s
 
 def test_servers_beside_a_dynamic_file_are_refused(tmp_path: Path) -> None:
     (tmp_path / "dynamic").write_text(THREE)
-    with pytest.raises(ConfigError, match=r"zoo\.cfg:4: server\.1: there is a dynamicConfigFile"):
+    with pytest.raises(ConfigError, match=r"zoo\.cfg:4: server\.1: this line belongs in the dynamicConfigFile"):
         load(str(write(tmp_path, f"{THREE}dynamicConfigFile={tmp_path}/dynamic\n")))
 
 
@@ -103,16 +103,16 @@ def test_every_key_that_is_ignored_has_a_line_for_the_log(tmp_path: Path) -> Non
     path = write(tmp_path, THREE + more + quiet + "k\\u0007x=1\nmaxClientCnxns=0\n")
     other = load(str(path)).other
     assert other == {
-        "leaderServes": f"{path}:7: leaderServes is not known to this server, and ignored",
-        "word": f"{path}:8: word is not known to this server, and ignored",
-        "dataLogDir": f"{path}:9: dataLogDir is ignored: the transaction log lies in dataDir",
+        "leaderServes": f"{path}:7: leaderServes is unknown to this server, and is ignored",
+        "word": f"{path}:8: word is unknown to this server, and is ignored",
+        "dataLogDir": f"{path}:9: dataLogDir is ignored: the transaction log is always in dataDir",
         "jvm.pause.monitor": f"{path}:10: jvm.pause.monitor is ignored: there is no JVM",
         "fastleader.minNotificationInterval": (
             f"{path}:11: fastleader.minNotificationInterval is ignored: "
-            "'soon' is not a number that ZooKeeper reads here"
+            "'soon' is not a number that ZooKeeper accepts here"
         ),
-        "k\x07x": f"{path}:15: k\\x07x is not known to this server, and ignored",
-        "maxClientCnxns": f"{path}:16: maxClientCnxns ends at 256: there are no more in all",
+        "k\x07x": f"{path}:15: k\\x07x is unknown to this server, and is ignored",
+        "maxClientCnxns": f"{path}:16: maxClientCnxns is capped at 256, this server's limit for all clients together",
     }
 
 
@@ -137,18 +137,18 @@ def test_four_letter_words_follow_the_whitelist(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "line", "key", "expected"),
     [
-        (THREE + "tickTime=0\n", 7, "tickTime", "below 1"),
+        (THREE + "tickTime=0\n", 7, "tickTime", "at least 1"),
         (THREE + "tickTime=1_000\n", 7, "tickTime", "not a whole number"),
         (THREE + "tickTime=3\0\0x\n", 7, "tickTime", "not a whole number"),
         (THREE + "a=\\u12x4\n", 7, "", "four hexadecimal digits"),
         (THREE + "autopurge.purgeInterval=24h\n", 7, "autopurge.purgeInterval", "'24h' is not a whole number"),
         (THREE + "maxClientCnxns=${MAX}\n", 7, "maxClientCnxns", "not a whole number"),
-        (THREE + "peerType=foo\n", 7, "peerType", "not a type of server"),
+        (THREE + "peerType=foo\n", 7, "peerType", "not a server type"),
         (THREE + "minSessionTimeout=9\nmaxSessionTimeout=8\n", 7, "minSessionTimeout", "9 ms, is larger than"),
         (THREE + "secureClientPort=2182\n", 7, "secureClientPort", "TLS"),
         (THREE + "oraclePath=/o\n", 7, "oraclePath", "oracle"),
         (THREE + "observerMasterPort=2182\n", 7, "observerMasterPort", "serves observers"),
-        (THREE + "dataDir=/no\0where\n", 0, "", "not a path"),
+        (THREE + "dataDir=/no\0where\n", 0, "", "not a valid path"),
         (THREE + "server.x=n9:1:2\n", 7, "server.x", "'x' is not a server id"),
         (THREE + "server.-1=n9:1:2\n", 7, "server.-1", "'-1' is not a server id"),
         (THREE + "server.01=n9:1:2\n", 7, "server.01", "line 4 gives the same server id"),
@@ -162,16 +162,16 @@ def test_four_letter_words_follow_the_whitelist(tmp_path: Path) -> None:
         (THREE + "server.4=n9:7:7\n", 7, "server.4", "are both 7"),
         (THREE + "server.4=n9:1:2:king\n", 7, "server.4", "role 'king'"),
         (THREE + "server.4=n9:1:2;x\n", 7, "server.4", "[host:]clientPort"),
-        (THREE + "server.4=n9:1:2|n8:1:2\n", 7, "server.4", "several addresses"),
+        (THREE + "server.4=n9:1:2|n8:1:2\n", 7, "server.4", "multiple addresses"),
         (THREE + "group.1=1:2\n", 7, "group.1", "server 3 is in no group"),
         (THREE + "group.1=1:2:3\ngroup.2=3\n", 8, "group.2", "in two groups"),
-        (THREE + "group.1=1:2:3:4\n", 7, "group.1", "'4' is the id of no participant"),
+        (THREE + "group.1=1:2:3:4\n", 7, "group.1", "'4' is not the id of a participant"),
         (THREE + "weight.1=2\n", 7, "weight.1", "is in no group"),
         (THREE + "weight.1=-2\n", 7, "weight.1", "not a whole number from 0"),
         (THREE + "sslQuorum=true\n", 7, "sslQuorum", "TLS"),
         (THREE + "reconfigEnabled=TRUE\n", 7, "reconfigEnabled", "not supported"),
         (THREE + "reconfigEnabled=maybe\n", 7, "reconfigEnabled", "neither true nor false"),
-        (THREE + "electionAlg=0\n", 7, "electionAlg", "no election algorithm but 3"),
+        (THREE + "electionAlg=0\n", 7, "electionAlg", "only election algorithm 3"),
         (THREE + "clientPort=70000\n", 7, "clientPort", "not a port"),
         ("dynamicConfigFile=/no/such/file\n", 4, "dynamicConfigFile", "No such file"),
         (THREE + "dataDir=\n", 7, "dataDir", "not set"),
@@ -208,7 +208,7 @@ def test_missing_files_and_required_keys_are_named(tmp_path: Path) -> None:
         load(str(tmp_path / "absent.cfg"))
     with pytest.raises(ConfigError, match="directory"):
         load(str(tmp_path))
-    with pytest.raises(ConfigError, match="longer than"):
+    with pytest.raises(ConfigError, match="larger than"):
         load("/dev/zero")
     with pytest.raises(ConfigError, match="syncLimit: it is not set"):
         load(str(write(tmp_path, head="initLimit=5\n")))
@@ -235,7 +235,7 @@ def test_any_text_gives_a_config_or_a_config_error(tmp_path_factory: pytest.Temp
 @pytest.mark.parametrize(
     ("path", "content", "expected"),
     [
-        ("zoo.cfg", b"dataDir=/x\0y\ninitLimit=5\nsyncLimit=2\nserver.1=n1:1:2\n", "this is not a path"),
+        ("zoo.cfg", b"dataDir=/x\0y\ninitLimit=5\nsyncLimit=2\nserver.1=n1:1:2\n", "this is not a valid path"),
         ("zoo.cfg", b"tick\0Time=1\nclientPort=2\0x\n", "clientPort: '2\\x00x' is not a whole number"),
         ("zoo.cfg", b"\0" * 100, "server.N: there is no participant"),
         ("version-2/acceptedEpoch", b"99999999999", "'99999999999' is not an epoch from 0 to 2^31-1"),

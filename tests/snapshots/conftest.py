@@ -45,6 +45,7 @@ def transcript(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Transcript]
         patch.setenv("COLUMNS", "80")
         patch.setenv("TZ", "UTC")
         patch.setattr(os, "cpu_count", lambda: 2)
+        patch.setattr(os, "getloadavg", lambda: (0.5, 0.5, 0.5))
         patch.setattr(shutil, "which", lambda *args, **kwargs: None)
         patch.chdir(folder / "work")
         time.tzset()

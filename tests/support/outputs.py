@@ -13,7 +13,7 @@ from onethrone.harness.serve.server import serving
 from tests.support.serving import get
 
 VALID_BY_WORD = {"passed": True, "failed": False, "inconclusive": "unknown"}
-HEADLINE_BY_WORD = {"passed": "Valid", "failed": "Invalid", "inconclusive": "Unknown"}
+HEADLINE_BY_WORD = {"passed": "PASSED", "failed": "FAILED", "inconclusive": "INCONCLUSIVE"}
 
 
 def command(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> tuple[object, str, str]:

@@ -36,11 +36,11 @@ PAGES = {
     for name in ("commands", "faults", "checking", "plans", "scenarios", "schedules", "systems")
 }
 WHEN_FIELDS = {
-    "event": "the event",
-    "server": "whose event: a target; by default any server",
-    "nth": "how many times that server has to report it",
+    "event": "the event to wait for",
+    "server": "a target that selects which servers to watch; default: any server",
+    "nth": "how many times one server must report the event",
     "after_ms": "milliseconds from the event to the fault",
-    "within_s": "seconds from `at` in which the event has to come",
+    "within_s": "how many seconds to wait for the event, counted from `at`",
     "blocks": "with `true`, the rest of the schedule waits for the event too",
 }
 

@@ -5,7 +5,7 @@ who runs, who leads and what everybody's epochs are, and writes the ops that rea
 reported, in the shapes of docs/history.md.
 
     story = a_minute(seed=7)                  # faults of every kind, nothing broken
-    story = a_minute(seed=7, two_leaders=True)  # an epoch with two established leaders
+    story = a_minute(seed=7, two_leaders=True)  # an epoch with had two leaders
     story.write(path)
 """
 

@@ -12,4 +12,4 @@ def verdict_with(*violations: Violation, summary: str = "") -> Verdict:
         Result(guarantee, False, [violation for violation in violations if violation.guarantee == guarantee])
         for guarantee in dict.fromkeys(violation.guarantee for violation in violations)
     ]
-    return Verdict(not violations, summary or ("Invalid." if violations else "Valid."), [], results, [], {}, {})
+    return Verdict(not violations, summary or ("FAILED." if violations else "PASSED."), [], results, [], {}, {})

@@ -233,12 +233,12 @@ def _refusals(table: Table) -> Iterator[Violation]:
         host, repair, until = change.host, change.repair, next_change_at.get(change.host, FOREVER)
         next_change_at[host] = change.op.time
         if report := repair or next(_exits(table, change, min(until, table.shutdown_at)), None):
-            what = "did not rejoin with" if repair and repair.value.why == "absent" else "exited on"
-            after = ", so its good data was put back" if repair else ""
-            yield _impact(REFUSED_DATA, f"{host} {what} its changed data{after}", change, report)
+            what = "did not rejoin with" if repair and repair.value.why == "absent" else "exited because of"
+            after = ", so the original data was restored" if repair else ""
+            yield _impact(REFUSED_DATA, f"{host} {what} its modified data{after}", change, report)
         is_away = until == FOREVER and any(host in never_rejoined(group) for group in table.groups.values())
         if is_away and change.back < FOREVER:  # a run that was cut off may never have let it try
-            yield _impact(NOT_REJOINED, f"{host} never rejoined after its data was changed", change, change.op)
+            yield _impact(NOT_REJOINED, f"{host} never rejoined after its data was modified", change, change.op)
 
 
 def _exits(table: Table, change: Change, until: int) -> Iterator[Op]:

@@ -1,4 +1,4 @@
-# Three members of etcd.  Try it:  onethrone run --system examples/compose/etcd/compose.yaml
+# A three-member etcd cluster. Try it: onethrone run --system examples/compose/etcd/compose.yaml
 x-etcd: &etcd
   image: ${ETCD_IMAGE:-quay.io/coreos/etcd:v3.5.21}
   ports: ["2379"]

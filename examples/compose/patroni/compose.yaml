@@ -1,5 +1,5 @@
-# Two servers of PostgreSQL with Patroni, one etcd, and HAProxy for the application.
-# PATRONI_IMAGE is any image with Patroni, PostgreSQL, etcd and HAProxy that runs as the user postgres.
+# Two PostgreSQL servers managed by Patroni, one etcd, and HAProxy in front of them.
+# Set PATRONI_IMAGE to any image that contains Patroni, PostgreSQL, etcd and HAProxy, and runs as the user postgres.
 x-pg: &pg
   image: ${PATRONI_IMAGE}
   command: patroni /etc/patroni.yml

@@ -1,5 +1,5 @@
-# Three Redis and three Sentinels.  Try it:  onethrone run --system examples/compose/redis/compose.yaml
-# Each keeps its configuration in a file, so that it remembers a failover when it restarts.
+# Three Redis servers and three Sentinels. Try it: onethrone run --system examples/compose/redis/compose.yaml
+# Each container keeps its configuration in a file, so that it remembers a failover after a restart.
 x-redis: &redis
   image: ${REDIS_IMAGE:-redis:7}
   command:

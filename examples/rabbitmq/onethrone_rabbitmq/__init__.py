@@ -1,1 +1,1 @@
-"""RabbitMQ's quorum queues as a system under test: a plug-in outside of Onethrone, as you would write your own."""
+"""RabbitMQ's quorum queues as a system under test. Use this plug-in as a template for your own."""

@@ -2,28 +2,28 @@
 
     2026-12-21 11:21:48.239978+00:00 [notice] <0.1041.0> queue 'q1' in vhost '/': candidate -> leader in term: 1 ...
 
-The model.  Each quorum queue is a group of its own, with a leader that Raft elects (RabbitMQ's library for it is Ra).
-These lines about a queue matter:
+Each quorum queue is a separate Raft group with its own leader. RabbitMQ's Raft library is called Ra. The parser
+uses these log messages:
 
 =======================================================  ==============================================================
 message                                                  meaning
 =======================================================  ==============================================================
 `ra_log:init recovered ...`                              the server takes part in this queue
-`X -> leader in term: T`                                 it leads in T, with the votes of a majority
-`X -> follower in term: T`, `-> pre_vote`, `-> candidate`  it knows no leader yet
+`X -> leader in term: T`                                 a majority elected it leader of term T
+`X -> follower in term: T`, `-> pre_vote`, `-> candidate`  it does not know the leader yet
 `detected a new leader {Q,'rabbit@ADDRESS'} in term T`   it follows that server
 `Leader monitor down with ...`                           it has lost its leader
-`Leader node 'rabbit@ADDRESS' is back up, ...`           it has found it again, and no other line will show that
+`Leader node 'rabbit@ADDRESS' is back up, ...`           it follows that leader again (no other line shows this)
 `granting vote for {Q,'rabbit@ADDRESS'} ... for term T`  it votes for that server in T
 =======================================================  ==============================================================
 
 What the log does not show:
 
-*   **The term that a server follows in.**  After a vote a server may name its old leader with the new term.  So leader
-    and term of `detected a new leader` are two separate facts: whom it follows, and which term is on its disk.
-*   **That a vote is stored.**  It is logged first, and a kill in between legitimately undoes it.  It is certainly on
-    disk by the next line about the same queue, because a single process writes both.
-*   **Who voted for a leader.**  Its log only counts them.
+*   **The term of a follower's leader.** After voting, a server may log its old leader with the new term. So
+    `detected a new leader` gives two separate facts: which server it follows, and which term is on its disk.
+*   **When a vote is stored.** A vote is logged before it is stored, so a kill in between can legitimately undo it. The
+    vote is certainly on disk by the next line about the same queue, because a single process writes both.
+*   **Who voted for a leader.** The leader only logs the number of votes.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ _FINDS = re.compile(r"Leader node '?([^' ]+)'? is back up")
 _ERROR_LEVELS = ("error", "critical", "alert", "emergency")
 
 _FOLLOWER_STATES = ("follower", "await_condition")
-"""Between these two, a server keeps its leader."""
+"""A server keeps its leader when it moves between these two states."""
 
 
 @dataclass(slots=True)
@@ -82,12 +82,12 @@ class RabbitLog:
     path = LOG
 
     def __init__(self, identity: str, members: Sequence[str]) -> None:
-        """`identity`: of this server; `members`: of all servers, which all take part in each queue."""
+        """`identity` is this server's node name. `members` names all servers, since every queue runs on all of them."""
         self._identity = identity
         self._members = members
         self._queues: dict[str, _Queue] = {}
         self._last_error = ("", "")
-        """The time and process of the last error.  Every line of a long error repeats them."""
+        """The time and process of the last error. Every line of a multiline error repeats them."""
         self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
@@ -120,7 +120,7 @@ class RabbitLog:
             yield StateReport(at, queue.role, queue.leader, epoch, leads, None, extra, queue.granted, name)
 
     def _update(self, queue: _Queue, text: str) -> bool:
-        """Apply a line about a queue.  Returns whether there is a new state to report."""
+        """Apply a line about a queue. Returns whether there is a new state to report."""
         if becomes := _BECOMES.match(text):
             return self._transition(queue, becomes[1], becomes[2], int(becomes[3]))
         if detects := _DETECTS.match(text):
@@ -137,7 +137,7 @@ class RabbitLog:
         return True
 
     def _transition(self, queue: _Queue, old: str, new: str, term: int) -> bool:
-        """Apply a change of Ra's state.  Returns whether there is a new state to report."""
+        """Apply a change of Ra's state. Returns whether there is a new state to report."""
         queue.term = term
         if new == "candidate":
             queue.granted = GrantedEpoch(term, self._identity)

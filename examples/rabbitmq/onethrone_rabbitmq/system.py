@@ -1,15 +1,15 @@
-"""RabbitMQ's quorum queues as the system under test, as Debian 12 has them: 3.10.8.
+"""RabbitMQ's quorum queues as the system under test, written for RabbitMQ 3.10.8 from Debian 12.
 
-The model.  Each quorum queue elects a leader with Raft.  The servers find each other by their addresses, so hosts need
-no names.  When all of them run, the run creates its queues, and each server takes part in each.
+Each quorum queue elects a leader with Raft. The servers find each other by IP address, so the hosts need no DNS names.
+Once all servers are up, the plug-in creates the queues, each with a replica on every server.
 
-What it claims.  Raft grants a term to at most one leader, always, and a vote that is given stays.  A leader that was
-killed is missed at once, one that is cut off or paused after some seconds.
+RabbitMQ guarantees that each term has at most one leader, and that a server never takes back a vote. It detects a
+killed leader immediately, and an isolated or paused leader after a few seconds.
 
-What must not count as a violation:
+This behavior is expected, and must not be reported as a violation:
 
-*   **A leader without a majority keeps leading** until it sees a later term.  RabbitMQ 3.10 promises no more.
-*   **A server that starts waits for the others**, since it was not the last one that ran.  Until then it logs nothing
+*   **A leader without a majority keeps leading** until it sees a later term. RabbitMQ 3.10 does not step down sooner.
+*   **A restarted server waits for its peers** if it was not the last to stop. Until they are back, it logs nothing
     about its queues, and takes no part in them.
 """
 
@@ -37,13 +37,13 @@ from onethrone.systems import (
 from onethrone_rabbitmq.log import LOG, RabbitLog
 
 PROGRAMS = "/usr/lib/rabbitmq/bin"
-"""Those that Debian has in /usr/sbin change the user, and have the server as their child."""
+"""Debian's wrappers in /usr/sbin are no use here: they switch users, and run the server as a child process."""
 CONFIG, DATA = "rabbitmq.conf", "data"
 EPMD_PORT = 4369
 PEER_PORT = 25672
 CLIENT_PORT = 5672
 BOOT_S = 25.0
-"""Half of it is CPU time, for which the servers compete where they share a machine."""
+"""The typical boot time in seconds. Half of it is CPU time, so servers that share a machine slow each other down."""
 
 EVENT_LINES: dict[str, EventLines] = {
     "looking": ((": election called for in term ",),),
@@ -58,8 +58,8 @@ until epmd -names >/dev/null 2>&1; do
 done
 exec "$0"
 """
-"""The Erlang runtime would start epmd, its register of names, as a daemon, which outlives it.  Here epmd is the
-server's child.  It exits with the server, and not before: a server that misses its epmd starts another one."""
+"""The start script. Erlang would normally start epmd, its name server, as a daemon that outlives the server. Here epmd
+is the server's child and exits with it. It must not exit earlier, or the server would start another epmd."""
 
 _CREATE_QUEUES = """\
 until grep -q 'Server startup complete' {log}; do sleep 0.2; done
@@ -74,7 +74,7 @@ exec {programs}/rabbitmqctl --longnames --node {node} --timeout 600 eval '
         true, false, Arguments, none, <<"onethrone">>) || Number <- lists:seq(1, {queues})],
     ok.'
 """
-"""A server counts as running while it still joins the others.  A queue created then may leave it out permanently."""
+"""Creates the queues once all servers have booted. A queue could permanently omit a server that is still joining."""
 
 
 class RabbitSettings(SystemSettings, frozen=True):
@@ -82,7 +82,7 @@ class RabbitSettings(SystemSettings, frozen=True):
 
     queues: Annotated[int, Meta(gt=0, le=500)] = 8
     net_ticktime_s: Annotated[int, Meta(gt=0, le=600)] = 5
-    """Seconds after which a silent connection between servers counts as lost.  RabbitMQ's default is 60."""
+    """Seconds after which a silent connection between servers counts as lost. RabbitMQ's default is 60."""
 
 
 class RabbitMQ:
@@ -103,12 +103,12 @@ class RabbitMQ:
                 GuaranteeSpec(
                     "stepping-down", "reported", tick_s, why="a leader keeps leading until it sees a later term"
                 ),
-                GuaranteeSpec("evidence", "reported", why="a leader counts its voters, and does not name them"),
                 GuaranteeSpec(
-                    "leader-history", "reported", why="its log does not say how long the voters' histories are"
+                    "evidence", "reported", why="a leader logs how many votes it got, but not from which servers"
                 ),
+                GuaranteeSpec("leader-history", "reported", why="the log does not show how up to date each voter is"),
             ),
-            # A server reports no queue before it has reached a peer, which it tries every 30 s.
+            # A server logs nothing about its queues until it reaches a peer, and it only retries every 30 s.
             Timing(detect_s=tick_s, typical_boot_s=BOOT_S, boot_deadline_s=6 * BOOT_S),
             reports_from="RabbitMQ's debug log, whose wording may differ in this release",
             words=Vocabulary.of(epoch="term", group="queue"),
@@ -152,7 +152,7 @@ cluster_formation.discovery_retry_interval = 100
     def _command(self, host: str) -> Command:
         directory = self._nodes[host].directory
         argv = ("sh", "-c", _START, f"{PROGRAMS}/rabbitmq-server")
-        unicode = "-eval io:setopts(user,[{encoding,unicode}])"  # by default the log is Latin-1, which nobody reads
+        unicode = "-eval io:setopts(user,[{encoding,unicode}])"  # the default is Latin-1, but Onethrone reads UTF-8
         return Command(argv, directory, f"{directory}/{LOG}", self._environment(host) | {"ERL_AFLAGS": unicode})
 
     def _create_queues(self, host: str) -> Sequence[str]:
@@ -167,7 +167,7 @@ cluster_formation.discovery_retry_interval = 100
         return ("env", *environment, "timeout", "600", "sh", "-c", script)
 
     def _environment(self, host: str) -> dict[str, str]:
-        """For the server, and for the commands that query it."""
+        """The environment variables for the server, and for the commands that query it."""
         directory = self._nodes[host].directory
         return {
             "HOME": directory,
@@ -180,5 +180,5 @@ cluster_formation.discovery_retry_interval = 100
             "RABBITMQ_MNESIA_BASE": f"{directory}/{DATA}",
             "RABBITMQ_LOG_BASE": directory,
             "RABBITMQ_LOGS": "-",
-            "RUNNING_UNDER_SYSTEMD": "true",  # else a shell would stay between us and the server
+            "RUNNING_UNDER_SYSTEMD": "true",  # otherwise the server would run as a shell's child
         }

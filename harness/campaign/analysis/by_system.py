@@ -40,20 +40,27 @@ class Rate(NamedTuple):
     speedup: float = 1
 
     def __str__(self) -> str:
-        return f"{self.failed:,} of {quantity(self.runs, self.noun)}"
+        return f"{self.failed:,} of {quantity(self.runs, 'run')}{self.qualifier}"
 
     @property
-    def noun(self) -> str:
-        return "run" if self.speedup == 1 else "fast run"
+    def qualifier(self) -> str:
+        """The words that follow "runs" if the runs had shortened timeouts, with a leading space."""
+        return "" if self.speedup == 1 else " with shortened timeouts"
+
+    def describe_for(self, system: str) -> str:
+        """Returns the rate together with the system's name, such as "2 of 30 runs of etcd"."""
+        if self.failed == self.runs == 1:
+            return f"the only run of {system}{self.qualifier}"
+        return f"{self.failed:,} of {quantity(self.runs, 'run')} of {system}{self.qualifier}"
 
     @property
     def phrase(self) -> str:
         """The rate as it follows "failed in"."""
-        return f"its only {self.noun}" if self.failed == self.runs == 1 else str(self)
+        return f"the only run{self.qualifier}" if self.failed == self.runs == 1 else str(self)
 
 
 def describe_rates(rates: Iterable[Rate]) -> str:
-    """Such as "2 of 3 runs and 40 of 812 fast runs".  A speed at which no run failed is left out."""
+    """Such as "2 of 3 runs and 9 of 80 runs with shortened timeouts". Rates of zero are left out."""
     return join_with_and([rate.phrase for rate in rates if rate.failed])
 
 
@@ -158,7 +165,7 @@ class SystemResult(NamedTuple):
             for name in dict.fromkeys([*catalog.guarantees(), *runs])
             if runs.get(name)
         ]
-        return f"Held: {join_with_and(held)}."
+        return f"Guarantees that held: {join_with_and(held)}."
 
     @property
     def facts(self) -> list[str]:
@@ -185,7 +192,7 @@ class SystemResult(NamedTuple):
 
 def label(name: str, speedup: float) -> str:
     """What a system's row is called."""
-    return name if speedup == 1 else f"{name}, fast (timeouts / {speedup:g})"
+    return name if speedup == 1 else f"{name} ({speedup:g}x shorter timeouts)"
 
 
 def impact(failure: Failure) -> list[str]:
@@ -196,7 +203,8 @@ def impact(failure: Failure) -> list[str]:
 def _title(guarantee: str, code: str, example: Failure) -> str:
     """A type of violation, in the words of the system that had the `example`."""
     words = example.words
-    unknown = f"your promise {guarantee} was broken" if code.startswith(PREFIX) else f"the promise {guarantee} broke"
+    owner = "your custom" if code.startswith(PREFIX) else "the"
+    unknown = f"{owner} guarantee {guarantee} was violated"
     own = {"epoch": words.epoch, "leader": words.leader, "leaders": words.leaders}
     own["an epoch"] = f"{'an' if words.epoch[0] in 'aeiou' else 'a'} {words.epoch}"
     title = re.sub(r"\b(an epoch|epoch|leaders?)\b", lambda word: own[word[0]], catalog.title_of(code)) or unknown
@@ -304,15 +312,15 @@ def results(
             outcome = _describe_failures(its_failures, Rate(runs.failed, runs.completed, speedup))
         elif runs.suspected.came_back:
             word = "expected" if expected else "failed"
-            outcome = "What these runs showed came back at your own settings."
+            outcome = "These runs found a violation that was also reproduced with your normal timeouts."
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
-            word, outcome = "failed", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+            word, outcome = "failed", f"The servers logged errors in {quantity(runs.with_errors, 'run')}."
         elif reason := _why_inconclusive(runs, bool(bug) or expected, target in ours and canary_missed):
             word, outcome = "inconclusive", reason
         else:
-            word, outcome = "passed", "No promise was broken."
+            word, outcome = "passed", "No violations were found."
         if runs.with_errors and word != "failed":
-            outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+            outcome += f" The servers logged errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable())
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
     rows = [_earned(plan, row, rows) for row in rows]
@@ -324,14 +332,17 @@ def _earned(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> 
     variants = [other.counts for other in rows if other.name == row.name]
     if row.word == "passed" and row.counts.without_change and not any(runs.with_change for runs in variants):
         return row._replace(
-            word="inconclusive", outcome=f"In all runs of {row.name}, {NO_CHANGE.message}.", is_unearned=True
+            word="inconclusive", outcome=f"In every run of {row.name}, {NO_CHANGE.message}.", is_unearned=True
         )
     if row.word != "passed" or not row.counts.passed or any(runs.passed > runs.without_failover for runs in variants):
         return row
     why = next(filter(None, (runs.why_no_failover for runs in variants)), "")
     fault_sets = [name for target in plan.targets if target.name == row.target for name in fault_sets_of(plan, target)]
     if why or any(plan.fault_sets.get(name) == () for name in fault_sets):
-        outcome = f"In all runs of {row.name}, {why or 'no failover was judged; give the campaign more time'}."
+        if why:
+            outcome = f"In every run of {row.name}, {why}."
+        else:
+            outcome = f"No run of {row.name} tested a failover, so the campaign needs more time."
         return row._replace(word="inconclusive", outcome=outcome, is_unearned=True)
     return row._replace(outcome=f"{row.outcome} No failover was tested.", lacks_failover=True)
 
@@ -371,10 +382,10 @@ def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
     """The worst damage among the runs of one row, and how often they had it."""
     here = [failure for failure in its_failures if any(_is_of(rate, row) for rate in failure.rates)]
     if not here:  # there are more groups than `GROUPS_MAX`
-        return "It broke a promise."
+        return "A guarantee was violated."
     title, runs = worst_impact(here, row.speedup)
     often = "" if row.runs == 1 else f" in {quantity(runs, 'run')}"
-    others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
+    others = f" It also had {quantity(len(here) - 1, 'other failure')}." if len(here) > 1 else ""
     return f"{title}{often}.{others}"
 
 
@@ -385,15 +396,15 @@ def _is_of(rate: Rate, row: Rate) -> bool:
 def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
     """Why a system that broke no promise is not valid; empty if it is."""
     if not runs.completed:
-        return "No run was completed."
+        return "No run completed."
     if runs.inconclusive:
-        harness = f" The harness failed in {runs.harness}." if runs.harness else ""
-        return f"{quantity(runs.inconclusive, 'run')} showed too little to tell.{harness}"
+        harness = f" Onethrone or its hosts failed in {quantity(runs.harness, 'run')}." if runs.harness else ""
+        return f"{quantity(runs.inconclusive, 'run was', 'runs were')} inconclusive.{harness}"
     if runs.suspected.runs and not runs.suspected.repeated:
-        return "A violation has yet to be repeated at your own settings."
+        return "A run with shortened timeouts found a violation, and has not been rerun with your normal timeouts yet."
     if should_fail:
-        return "It should have failed, and did not."
-    return "No promise was broken, but the planted test bug was missed too." if canary_missed else ""
+        return "A violation was expected, but none was found."
+    return "No violations were found, but the self-test also missed its planted bug." if canary_missed else ""
 
 
 def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:

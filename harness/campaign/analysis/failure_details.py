@@ -64,8 +64,8 @@ class SmallestCase(NamedTuple):
 
     def __str__(self) -> str:
         faults = f" ({'; '.join(self.case.faults)})" if self.case.faults else ""
-        often = f" It failed in {self.rate}." if self.rate.runs else ""
-        return f"The smallest case of {self.case.guarantee}: {self.extent}{faults}.{often}"
+        often = f" It reproduced the violation in {self.rate}." if self.rate.runs else ""
+        return f"Smallest case that violates {self.case.guarantee}: {self.extent}{faults}.{often}"
 
 
 class ViolatedGuarantee(NamedTuple):
@@ -122,7 +122,7 @@ class FailureDetails(NamedTuple):
     def lines(self, campaign: Path) -> list[str]:
         """The card of the morning page as text, without its heading and its commands."""
         cases = [
-            f"{each} Its test: {resolve(campaign) / each.case.test}" if each.case.test else str(each)
+            f"{each} Regression test: {resolve(campaign) / each.case.test}" if each.case.test else str(each)
             for each in self.cases
         ]
         follow_up = f"{self.replay} {self.shrink}".strip()
@@ -170,7 +170,7 @@ def _details(
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
     if shown and shrink.get("complete") is False:
         resume = ["onethrone", "campaign", "--resume", str(campaign), "--for", "1h"]
-        commands.append(NextStep("Go on testing and shrinking", shlex.join(resume)))
+        commands.append(NextStep("Continue testing and shrinking", shlex.join(resume)))
     # One run of a schedule that fails only now and then cannot show a fix.
     commands += [step for step in of_case.steps or of_worst.steps if step.label != steps.TRY_FIX]
     saved = (kept(campaign, folder) for group in groups for folder in group.folders)
@@ -229,11 +229,13 @@ def _of_case(case: Case, reading: _Reading) -> Example:
     if reading.explanation.lines:
         why, explanation = reading.explanation.why, [line.text for line in reading.explanation.lines]
     impact = list(reading.impact or filter(None, [case.impact]))
-    return Example(f"A run of the smallest case of {case.guarantee}", case.run, impact, why, " ".join(explanation))
+    return Example(
+        f"Example run of the smallest case that violates {case.guarantee}", case.run, impact, why, " ".join(explanation)
+    )
 
 
 def _of_worst(failure: SystemFailure, folder: str, reading: _Reading) -> Example:
-    title = f"The {'run' if failure.runs == 1 else 'worst run'}, with seed {failure.worst.seed}"
+    title = f"{'Failing run' if failure.runs == 1 else 'Worst run'} (seed {failure.worst.seed})"
     explanation = " ".join(line.text for line in reading.explanation.lines)
     return Example(title, folder, by_system.impact(failure.worst), reading.explanation.why, explanation)
 
@@ -248,7 +250,9 @@ def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> 
         own = (path for path in sorted(test.parent.parent.glob("*.toml")) if path.name != "plan.toml")
         command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
-    yield NextStep(f"Run the test of {quickest.case.guarantee}", shlex.join(["pytest", str(test)]))
+    yield NextStep(
+        f"Run the regression test for the {quickest.case.guarantee} violation", shlex.join(["pytest", str(test)])
+    )
 
 
 def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFinding]:
@@ -269,7 +273,7 @@ def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None,
     """`name` is what commands may call the run, and `guarantee` the one whose damage and story to tell."""
     run = campaign / folder
     if not (folder and read_run):
-        return _Reading(steps=(NextStep("Run it again", rerun_command(run)),) if folder else ())
+        return _Reading(steps=(NextStep("Repeat the run", rerun_command(run)),) if folder else ())
     try:
         verdict, timeline = recheck(run), Timeline.of(read(run))
         explanation = explanation_of(read(run), verdict, guarantee or None, steps.is_shrunk(run)) or NO_EXPLANATION
@@ -289,7 +293,7 @@ def _describe_replay(groups: list[FailureGroup]) -> str:
     replay = next((group.follow_ups["replay"] for group in groups if "replay" in group.follow_ups), None)
     if replay is None:
         return ""
-    return "Its replay had the same result." if replay["ok"] else _sentence(replay.get("words", ""))
+    return "Replaying the run gave the same result." if replay["ok"] else _sentence(replay.get("words", ""))
 
 
 def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
@@ -298,23 +302,27 @@ def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
     if not jobs:
         return ""
     if totals.stop_reason is not None:
-        return "The campaign stopped before it was shrunk. Use --resume to shrink it."
-    return "It is being run again and shrunk." if any(job.started for job in jobs) else "It is next to be shrunk."
+        return "The campaign stopped before this failure was shrunk. Use --resume to shrink it."
+    if any(job.started for job in jobs):
+        return "This failure is being reproduced and shrunk."
+    return "This failure is queued for shrinking."
 
 
 def _describe_search(shrink: dict[str, Any], cases: list[SmallestCase]) -> str:
     """Its figures are those of one promise, which need not have the smallest case."""
     guarantee = "" if [each.case.guarantee for each in cases] == [shrink.get("guarantee")] else shrink.get("guarantee")
-    return f"The search was for {guarantee}. {_describe_shrink(shrink)}" if guarantee else _describe_shrink(shrink)
+    if guarantee:
+        return f"Shrinking focused on the {guarantee} violation. {_describe_shrink(shrink)}"
+    return _describe_shrink(shrink)
 
 
 def _describe_shrink(shrink: dict[str, Any]) -> str:
     if not shrink:
-        return "The campaign did not shrink it."
+        return "The campaign did not shrink this failure."
     if shrink.get("status"):  # on hosts
         return _sentence(shrink.get("words", ""))
     if not shrink["ok"]:
-        return _sentence(f"It could not be shrunk: {shrink.get('words', 'the reason was not recorded')}")
+        return _sentence(f"Shrinking failed: {shrink.get('words', 'the reason was not recorded')}")
     before, after = plural(shrink.get("faults_before", 0), "fault"), shrink.get("faults", 0)
     return f"Shrunk from {before} to {after}, on {plural(shrink.get('servers', 0), 'server')}."
 

@@ -36,23 +36,23 @@ def run_of(path: Path, all_results: Path) -> Path:
     else:
         campaign, name = _latest_campaign(all_results, path.name), path.name
     if not is_campaign(campaign):
-        remedy = f"`{name}` alone names that failure of the latest campaign."
-        raise UsageError("this is not a campaign's folder", where=str(campaign), remedy=remedy)
+        remedy = f"To select this failure in the latest campaign, pass just `{name}`."
+        raise UsageError("this is not a campaign folder", where=str(campaign), remedy=remedy)
     failures = results.read(campaign).verdict.failures
     named = [failure for failure in failures if not name or name in (group.id for group in failure.own_groups)]
     if len(named) != 1:
         raise _no_single_failure(campaign, name, failures)
     if run := _run(campaign, named[0]):
         return run
-    raise UsageError("no run of this failure was kept", where=str(path))
+    raise UsageError("the campaign did not keep any run with this failure", where=str(path))
 
 
 def _latest_campaign(all_results: Path, name: str) -> Path:
     """Raises UsageError.  `results/latest` may lead to a single run that came after it."""
     links = [link for link in (all_results / "latest", *all_results.glob("*/latest")) if is_campaign(link)]
     if not links:
-        remedy = f"Name the failure with its campaign, as in CAMPAIGN/{FAILURES}/{name}."
-        raise UsageError(f"there is no such file, and no campaign in {all_results}", where=name, remedy=remedy)
+        remedy = f"Include the campaign's folder in the path, as in CAMPAIGN/{FAILURES}/{name}."
+        raise UsageError(f"no such file, and {all_results} contains no campaign", where=name, remedy=remedy)
     return links[0] if links[0].parent == all_results else max(links, key=lambda link: link.resolve().name)
 
 
@@ -70,12 +70,14 @@ def _run(campaign: Path, failure: SystemFailure) -> Path | None:
 def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailure]) -> UsageError:
     if not failures:
         remedy = f"Its runs are in {campaign / 'runs'}."
-        return UsageError("this campaign has no failure; give one of its runs", where=str(campaign), remedy=remedy)
+        return UsageError(
+            "this campaign has no failures; pass one of its runs instead", where=str(campaign), remedy=remedy
+        )
     problem = f"no failure {name}" if name else plural(len(failures), "failure")
-    lines = [f"this campaign has {problem}; give one of these:"]
+    lines = [f"this campaign has {problem}; choose one of these:"]
     for failure in failures[:LISTED_MAX]:
         handle = f"{FAILURES}/{failure.id}" if failure.id else failure.first.folder
         lines.append(f"  {shlex.quote(str(campaign / handle))}  {failure.name}: {failure.impact[0]}")
     if len(failures) > LISTED_MAX:
-        lines.append(f"  and {len(failures) - LISTED_MAX} more, in {campaign / 'report.html'}")
+        lines.append(f"  and {len(failures) - LISTED_MAX} more, listed in {campaign / 'report.html'}")
     return UsageError("\n".join(lines), where=str(campaign))

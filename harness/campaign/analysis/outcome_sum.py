@@ -183,7 +183,9 @@ def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: o
     failures = outcome.harness
     if counts.harness and not failures:
         failures = [
-            JobProblem(counts.repeat or counts.given_up or "its outcome cannot be read", job.seed, f"runs/{job.id}")
+            JobProblem(
+                counts.repeat or counts.given_up or "the run's outcome.json cannot be read", job.seed, f"runs/{job.id}"
+            )
         ]
     for problems, new in ((aggregate.inconclusive_runs, inconclusive_runs), (aggregate.harness, failures)):
         problems += [

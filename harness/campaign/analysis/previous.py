@@ -59,13 +59,13 @@ class Changes(NamedTuple):
 
     def __str__(self) -> str:
         parts = [
-            _count(self.new, "new", [failure.id for failure in self.new]) or "no new failure",
-            _count(self.still_there, "still there", [failure.id for failure in self.still_there]),
-            _count(self.gone, "gone", [failure.impact[0].code for failure in self.gone]),
-            _count(self.not_run, "not tested again", []),
+            _count(self.new, "new", [failure.id for failure in self.new]) or "no new failures",
+            _count(self.still_there, "still failing", [failure.id for failure in self.still_there]),
+            _count(self.gone, "no longer seen", [failure.impact[0].code for failure in self.gone]),
+            _count(self.not_run, "not retested", []),
         ]
         started = datetime.fromtimestamp(self.earlier.totals.started_at, UTC)
-        return f"Since {started:%Y-%m-%d %H:%M} UTC: {', '.join(filter(None, parts))}."
+        return f"Since the campaign of {started:%Y-%m-%d %H:%M} UTC: {', '.join(filter(None, parts))}."
 
 
 def _count(failures: list[SystemFailure], change: str, names: list[str]) -> str:

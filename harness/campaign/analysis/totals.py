@@ -149,8 +149,13 @@ class RepeatedRun(msgspec.Struct):
     """The id and the verdict of the repeat; empty until it is counted."""
 
     def __str__(self) -> str:
-        result = f"{self.by} repeated it, and is {self.word}" if self.word else "its repeat is not counted yet"
-        return f"{self.job.id} (seed {self.job.seed}) was lost: {self.first.repeat.rstrip('.')}; {result}"
+        result = f"rerun as {self.by}: {shown_verdict(self.word)}" if self.word else "its rerun has not finished"
+        return f"run {self.job.id} (seed {self.job.seed}) was discarded: {self.first.repeat.rstrip('.')} ({result})"
+
+
+def shown_verdict(word: str) -> str:
+    """Returns the word that people see for a run's verdict. Saved files say "lost" or "repeated" if discarded."""
+    return "discarded" if word in ("lost", "repeated") else word
 
 
 class LostRuns:
@@ -373,7 +378,7 @@ class Totals:
     def _remove(self, name: str, freed_bytes: int) -> None:
         """Forget the folder of a run.  Raises JournalError."""
         if name not in self.kept:
-            raise JournalError(f"no entry before it counted {name} as a run that is kept")
+            raise JournalError(f"it removes run {name}, but no earlier entry saved that run")
         for group in filter(None, map(self.groups.get, self.kept.pop(name).shelf)):
             group.folders = [folder for folder in group.folders if not folder.startswith(f"runs/{name}/")]
         self.kept_bytes -= freed_bytes
@@ -382,7 +387,7 @@ class Totals:
         """The job that an entry is about.  Raises JournalError."""
         name = entry["id"]
         if name not in self.pending:
-            raise JournalError(f"no entry before it planned {name}, or {name} was counted already")
+            raise JournalError(f"job {name} was never planned, or has already been counted")
         return self.pending[name]
 
     def _plan(self, job: Job) -> None:
@@ -457,7 +462,7 @@ class Totals:
                 add_counts(seen.impact, runs.impact.get(key, {}))
                 seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
                 if not seen.notable:
-                    raise JournalError(f"no entry describes the failure that {job.id} counts")
+                    raise JournalError(f"run {job.id} refers to a failure that no entry describes")
 
     def record_of(self, job: Job, outcome: JobOutcome) -> RunCounts:
         """What the journal has to record of a job that is counted next."""
@@ -500,7 +505,7 @@ class Totals:
         """Count a repeat instead of the run that it repeats.  Raises JournalError."""
         repeat = self.repeats.get(job.repeats)
         if repeat is None or repeat.word:
-            raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
+            raise JournalError(f"a rerun of {job.repeats} was never requested, or has already been counted")
         repeat.by, repeat.word = job.id, "lost" if runs.repeat or runs.given_up else runs.word
         counts = self.by_target[repeat.job.target, repeat.job.fault_set]
         counts.inconclusive -= repeat.first.inconclusive
@@ -544,16 +549,18 @@ def read_totals(folder: Path, on_count: Callable[[CountedJob], None] = lambda _:
         for line, entry in enumerate(journal.read(folder), 1):  # noqa: B007
             msgspec.convert(entry, _EntryFields)
             if entry["what"] == "session" and "fault_types" not in entry:
-                remedy = "Start a new one. `onethrone check` still reads each of its runs."
-                raise UsageError("this campaign is from a version before 0.4", where=str(folder), remedy=remedy)
+                remedy = "Start a new campaign. `onethrone check` can still read the individual runs of the old one."
+                raise UsageError(
+                    "this campaign was created by a version older than 0.4", where=str(folder), remedy=remedy
+                )
             totals.feed(entry)
     except (KeyError, ValueError, TypeError, OverflowError) as error:
-        what = f"this entry cannot follow those before it: {_why(error)}"
+        what = f"invalid journal entry: {_why(error)}"
         raise UsageError(what, where=f"{folder / journal.FILE}:{line}", remedy=journal.REMEDY) from None
     return totals
 
 
 def _why(error: Exception) -> str:
     if isinstance(error, KeyError):
-        return f"it has no {error.args[0]!r}"
+        return f"the field {error.args[0]!r} is missing"
     return str(error) if isinstance(error, JournalError) else "one of its fields has the wrong type"

@@ -29,9 +29,11 @@ from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
 ALL = "All systems"
-TOO_SHORT = "the campaign is too short for such runs"
-_NO_RUN = "no run was completed"
-_UNTRIED, _NO_EFFECT, _NOT_GENERATED = "never put to the test", "never took effect", "never drawn"
+TOO_SHORT = "the campaign is too short for runs of that length"
+_NO_RUN = "no run completed"
+_OLD_REASONS = {"the hosts cannot do it": plans.HOSTS_CANNOT}
+"""The current wording of reasons that earlier releases saved in the journal."""
+_UNTRIED, _NO_EFFECT, _NOT_GENERATED = "not exercised by any run", "never took effect", "not selected in any run"
 _IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN, "scenario")
 """Subjects and reasons, the most important first.  Other gaps are the plan's choice, or the system's nature."""
 NAMED_MAX = 3
@@ -61,13 +63,14 @@ class Gap(NamedTuple):
     def what(self) -> str:
         """Such as "the faults delay and reorder"."""
         names = join_with_and(list(self.names))
-        own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
-        return own.get(self.subject) or f"the {self.subject}{'s' if len(self.names) > 1 else ''} {names}"
+        own = {"size": f"clusters of {names} servers", "timeouts": f"{names} timeouts", "everything": "everything"}
+        noun = f"{self.subject}s" if len(self.names) > 1 else self.subject
+        return own.get(self.subject) or f"the {noun} {names}"
 
     @property
     def brief(self) -> str:
         """`what`, or only a number if it has many names."""
-        nouns = {"fault": "kinds of fault", "scenario": "fault scenarios"}.get(self.subject, f"{self.subject}s")
+        nouns = {"fault": "fault types", "scenario": "fault scenarios"}.get(self.subject, f"{self.subject}s")
         return f"{len(self.names)} {nouns}" if len(self.names) > NAMED_MAX else self.what
 
     def __str__(self) -> str:
@@ -118,7 +121,7 @@ def _of_system(
         yield from _runs(plan, target, rows, totals)
     else:
         yield "everything", "", _NO_RUN
-    yield from (("fault", fault_type, why) for fault_type, why in untestable.faults.items())
+    yield from (("fault", name, _OLD_REASONS.get(why, why)) for name, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
     planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
@@ -130,14 +133,16 @@ def _of_system(
 
 def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
     yield from (
-        ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
+        ("timeouts", "your normal" if row.speedup == 1 else "shortened", _NO_RUN)
+        for row in rows
+        if not row.counts.completed
     )
     if all(row.speedup > 1 for row in rows):
-        yield "timeouts", "your own", TOO_SHORT if target.fast_variant_of else "not in the plan"
+        yield "timeouts", "your normal", TOO_SHORT if target.fast_variant_of else "not in the plan"
     ran = {size for row in rows for size in totals.sizes.get(row.target, ())}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):
-        yield "size", str(size), _NO_RUN if size in fitting else "there are too few hosts"
+        yield "size", str(size), _NO_RUN if size in fitting else "not enough hosts"
     for name in plans.fault_sets_of(plan, target):
         counts = [totals.by_target.get((row.target, name)) for row in rows]
         if not any(runs and runs.completed for runs in counts):

@@ -33,7 +33,7 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP, FailureGroup, To
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.common import exit_codes
 
-_ERRORS_FAIL = "The plan counts these as failures."
+_ERRORS_FAIL = "The plan treats logged errors as failures (fail_on_reported_errors)."
 NAMED_MAX = 4
 """Maximum number of systems that a sentence names."""
 LOST_SHARE_MAX, LOST_OCCASIONS_MAX = 0.2, 2
@@ -46,7 +46,7 @@ class CampaignVerdict:
 
     valid: Valid
     result: str
-    """The verdict and its subject, in one sentence.  The headline adds the damage."""
+    """The verdict and what happened. The summary's headline adds the cost of failovers."""
     summary: Summary
     inconclusive: tuple[str, ...]
     """Why the verdict is unknown, or would be if nothing were broken."""
@@ -100,8 +100,10 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     result, summary = _summary(systems, failures, inconclusive, plan.fail_on_reported_errors, expected)
     summary = append_sentences(
         summary,
-        f"Lost and repeated: {quantity(repeated, 'run')}." if repeated else "",
-        f"It waited {format_duration(totals.no_room_s)} for room on the disk." if totals.no_room_s >= 1 else "",
+        f"{quantity(repeated, 'run was', 'runs were')} discarded and rerun." if repeated else "",
+        f"The campaign waited {format_duration(totals.no_room_s)} for free disk space."
+        if totals.no_room_s >= 1
+        else "",
     )
     if len(systems) == 1:  # only for the single line: pages have these for each system
         sentences = (systems[0].counts.longest.sentence, systems[0].untestable.sentence)
@@ -129,7 +131,9 @@ def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
 def _inconclusive_reasons(
     plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: bool
 ) -> Iterator[str]:
-    stopped = [] if totals.stop_reason in (None, "", TIME_UP) else [f"it stopped early: {totals.stop_reason}"]
+    stopped = (
+        [] if totals.stop_reason in (None, "", TIME_UP) else [f"the campaign stopped early ({totals.stop_reason})"]
+    )
     if stopped and totals.no_room:  # the other doubts follow from it
         yield stopped.pop()
     yield from _discarded_run_reasons(totals)
@@ -138,10 +142,12 @@ def _inconclusive_reasons(
     yield from _worker_reasons(plan, totals)
     for system in systems:
         if count := system.counts.inconclusive:
-            harness = f", {system.counts.harness} of them because the harness failed" if system.counts.harness else ""
-            yield f"{_runs_of(system, count)} {'is' if count == 1 else 'are'} unknown{harness}"
+            harness = ""
+            if system.counts.harness:
+                harness = f" (Onethrone or its hosts failed in {quantity(system.counts.harness, 'run')})"
+            yield f"{_runs_of(system, count)} {'was' if count == 1 else 'were'} inconclusive{harness}"
     for name in totals.confirmations.open:
-        yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
+        yield f"run {name} found a violation with shortened timeouts, and has not been rerun with normal timeouts yet"
     unearned = (system.outcome for system in systems if system.is_unearned)
     yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
     yield from _canary_reasons(plan, totals, canary_missed)
@@ -154,10 +160,11 @@ def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
     count, started = lost.causes.total(), totals.overall.completed + sum(bool(each.by) for each in repeats)
     if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
         cause, times = lost.causes.most_common(1)[0]
-        yield f"{count:,} of {started:,} runs were lost, {'each' if times == count else times} because {cause}"
+        how_many = "all" if times == count else f"{times:,}"
+        yield f"{count:,} of {started:,} runs were discarded, {how_many} of them because {cause}"
     elif lost.given_up:
         job, cause = lost.given_up[0]
-        yield f"the run with seed {job.seed} was lost {job.attempt} times, the last time because {cause}"
+        yield f"the run with seed {job.seed} was discarded {job.attempt} times, the last time because {cause}"
     elif waiting := next((each for each in repeats if not each.by), None):
         yield str(waiting)
 
@@ -166,8 +173,10 @@ def _worker_reasons(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
     for worker in plan.hosts.ensembles:
         stats = totals.workers.get(worker, WorkerStats())
         if not stats.runs_with_verdict:
-            failed = f": {quantity(stats.harness, 'try', 'tries')} failed in the harness" if stats.harness else ""
-            yield f"the ensemble {worker} completed no run{failed}"
+            failed = (
+                f" (Onethrone or its hosts failed in {quantity(stats.harness, 'attempt')})" if stats.harness else ""
+            )
+            yield f"no run completed on {worker}{failed}"
 
 
 def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
@@ -178,20 +187,20 @@ def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]
             continue
         runs, bug = counts.completed, totals.planted.get(target.name)
         if bug and runs:
-            yield f"bug {bug!r}, planted by target {target.name!r}, was not found in {quantity(runs, 'run')}"
+            yield f"the planted bug {bug!r} was not found in {quantity(runs, 'run')} of target {target.name!r}"
         elif target.name in expected:
-            yield f"target {target.name!r} expects a violation, and {quantity(runs, 'run')} showed none"
+            yield f"target {target.name!r} expects a violation, but none was found in {quantity(runs, 'run')}"
         elif any_runs and not runs:
-            yield f"target {target.name!r} completed no run"
+            yield f"no run of target {target.name!r} completed"
 
 
 def _canary_reasons(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> Iterator[str]:
     if canary_missed:
         runs = quantity(totals.canary.runs, "run")
-        yield f"bugs may be missed: the planted test bug {plan.canary.bug} was not detected in {runs}"
+        yield f"the self-test did not find the planted bug {plan.canary.bug} in {runs}, so real bugs may be missed too"
     elif totals.canary.failing:  # a canary that is due is retried, so no other run shows that hosts died
         runs = quantity(totals.canary.failing, "run")
-        yield f"the harness failed in {runs} of the planted test bug since it was last detected"
+        yield f"Onethrone or its hosts failed in {runs} of the self-test since it last found its planted bug"
 
 
 def _summary(
@@ -209,29 +218,32 @@ def _summary(
     unchecked = _list([system.label for system in systems if system.writes_unchecked])
     failed = list(_failed(systems, failures))
     details = {
-        "failed": " ".join(map("".join, failed[1:NAMED_MAX])),
+        "failed": " ".join(failed[1:NAMED_MAX]),
         "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
-        "held": held and f"No promise was broken in {held}.",
+        "held": held and f"No violations were found in {held}.",
         "unchecked": unchecked and f"Lost writes were not checked for {unchecked}.",
-        "expected": as_expected and f"As the plan expects, {as_expected} failed.",
-        "errors": errors and f"Servers themselves reported errors in {errors}.",
+        "expected": as_expected and f"As expected by the plan, {as_expected} failed.",
+        "errors": errors and f"The servers logged errors in {errors}.",
         "rule": _ERRORS_FAIL if errors and errors_fail else "",
     }
     if failed:
-        headline = f"Invalid: {failed[0][0]}"
+        headline = f"FAILED: {_lower(failed[0])}"
     elif details["rule"]:
-        headline = f"Invalid: {_lower(details.pop('errors'))}"
+        headline = f"FAILED: {_lower(details.pop('errors'))}"
     elif inconclusive:
         more = f" (and {quantity(len(inconclusive) - 1, 'more reason')})" if len(inconclusive) > 1 else ""
-        headline = f"Unknown: {inconclusive[0]}{more}."
+        headline = f"INCONCLUSIVE: {inconclusive[0]}{more}."
     else:
         limited = sum(sum(system.counts.known_limits.values()) for system in systems)
-        but = f", but for known limits in {quantity(limited, 'run')}" if limited else ""
-        headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
+        caveats = []
+        if limited:
+            caveats.append(f"{quantity(limited, 'run')} hit a known limit")
         if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
-            headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
-    with_impact = headline + (failed[0][1] if failed else "")
-    head = extend_headline(Summary(with_impact, with_impact, ""), costs(systems))
+            caveats.append(f"no failover was tested for {untested}")
+        headline = f"PASSED: {_lower(details.pop('held') or details.pop('expected'))}"
+        if caveats:
+            headline = f"{headline.removesuffix('.')}, but {' and '.join(caveats)}."
+    head = extend_headline(Summary(headline, headline, ""), costs(systems))
     return headline, append_sentences(head, *details.values())
 
 
@@ -245,24 +257,24 @@ def _lower(sentence: str) -> str:
     return sentence[:1].lower() + sentence[1:]
 
 
-def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[tuple[str, str]]:
-    """For each system that broke a promise: how often, and how often it did its worst damage."""
+def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
+    """Describes each system that violated a guarantee: the worst thing that happened, and in how many runs."""
     violated = [system for system in systems if system.word == "failed" and system.counts.failed]
     for name in dict.fromkeys(system.name for system in violated):
         rates = [system.rate for system in violated if system.name == name]
         failed = sum(rate.failed for rate in rates)
-        impact = ""
+        title, runs = "A guarantee was violated", failed
         if own := [failure for failure in failures if failure.name == name]:
             title, runs = by_system.worst_impact(own)
-            of = "them" if len(rates) == 1 or runs == failed else f"those {failed:,}"
-            impact = (
-                f" {title}." if failed == 1 else f" {title} in {'each' if runs == failed else f'{runs:,}'} of {of}."
-            )
-        yield f"{name} failed in {by_system.describe_rates(rates)}.", impact
+        if failed in (1, runs):
+            yield f"{title} in {join_with_and([rate.describe_for(name) for rate in rates])}."
+        else:
+            in_total = f"In total, it failed in {by_system.describe_rates(rates)}."
+            yield f"{title} in {quantity(runs, 'run')} of {name}. {in_total}"
 
 
 def _runs_of(system: SystemResult, count: int) -> str:
-    return f"{quantity(count, system.rate.noun)} of {system.name}"
+    return f"{quantity(count, 'run')} of {system.name}{system.rate.qualifier}"
 
 
 def _list(parts: Sequence[str]) -> str:

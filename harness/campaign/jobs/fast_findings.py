@@ -51,8 +51,9 @@ class Misses(msgspec.Struct, frozen=True, omit_defaults=True):
         if not self.runs:
             return ""
         return (
-            f"In {plural(self.runs, 'run')}, a wait missed the bound of the divided timeouts, but not that of your own "
-            f"settings. That is no failure. The longest took {format_duration(self.longest_s)} ({self.folder})."
+            f"In {plural(self.runs, 'run')}, the cluster missed the deadline for the shortened timeouts, but met the "
+            "deadline for your normal timeouts. This does not count as a failure. "
+            f"The longest wait was {format_duration(self.longest_s)} ({self.folder})."
         )
 
 
@@ -87,14 +88,16 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
         """Empty if there are none, or if the violation came back: then it is among the failures."""
         if not self.runs or self.came_back:
             return ""
-        what = join_with_and([catalog.title_of(code) or f"{code.removeprefix(PREFIX)} broke" for code in self.codes])
+        titles = [catalog.title_of(code) or f"{code.removeprefix(PREFIX)} was violated" for code in self.codes]
+        what = join_with_and(titles)
         if self.repeated:
             result = (
-                f"It did not come back in {plural(self.repeated, 'repeat')} at your own settings, so it is no failure."
+                f"This was not reproduced in {plural(self.repeated, 'rerun')} with your normal timeouts, "
+                "so it does not count as a failure."
             )
         else:
-            result = "It has yet to be repeated at your own settings."
-        return f"In {plural(self.runs, 'run')} with divided timeouts, {what} (such as {self.folder}). {result}"
+            result = "A rerun with your normal timeouts is still pending."
+        return f"In {plural(self.runs, 'run')} with shortened timeouts, {what} (see {self.folder}). {result}"
 
 
 class Suspect(NamedTuple):

@@ -42,8 +42,8 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
     if job.kind == "replay":
         same = bool(output.get("same")) and output.get("verdict_same") is True
         if same:
-            return {"ok": True, "words": "replayed: the same transitions and the same verdict, from the journals"}
-        return {"ok": False, "words": "the replay differs from the run"}
+            return {"ok": True, "words": "replaying the journals gave the same state transitions and the same verdict"}
+        return {"ok": False, "words": "the replay differs from the recorded run"}
     keys = ("guarantee", "seed", "servers", "faults", "faults_before", "runs", "took_s", "interrupted")
     details: dict[str, Any] = {name: output[name] for name in keys if name in output}
     for name in ("folder", "test"):

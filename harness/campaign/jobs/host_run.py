@@ -60,13 +60,13 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
     problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
     outcome, verdict, reported = JobOutcome(), None, ending_of(folder)
     if run is None or not _has_history(run):
-        problem.why = why or "it left no history"
+        problem.why = why or "the run did not record a history"
     else:
         outcome.folder = problem.folder
         try:
             verdict = recheck(run)
         except (HistoryError, InvalidValue) as error:
-            problem.why = why or f"its history cannot be judged: {error}"
+            problem.why = why or f"the run's history cannot be checked: {error}"
     reasons = verdict.inconclusive if verdict else []
     is_violated = verdict is not None and verdict.valid is False
     if ending == "aborted" and not is_violated:
@@ -88,7 +88,7 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
 def _cause_of_loss(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str:
     """Why a run without a violation is lost; empty if it is not.  `failure` is why it could not finish, if so."""
     if reported.stood_still_s:
-        return f"it was suspended or stopped for {format_duration(reported.stood_still_s)}"
+        return f"the run was suspended or paused for {format_duration(reported.stood_still_s)}"
     if any(reason.code in SYSTEM_REASONS for reason in reasons):
         return ""
     by_hosts = next((reason.message for reason in reasons if reason.code in HOST_REASONS), "")
@@ -130,7 +130,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     outcome.summary, outcome.words = verdict.summary, verdict.words
     if has_figures:
         outcome.longest = verdict.longest
-    with warn_on_error(f"{run}: its coverage cannot be counted"):
+    with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
         if has_figures:
             outcome.coverage = coverage.read_history(run)
@@ -138,13 +138,13 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "results.json").exists():
-        with warn_on_error(f"{run}: the verdict cannot be written"):
+        with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")
     passed = bool(outcome.passed) and not job.bug and not outcome.reported_errors
     if passed or not (run / "report.html").exists():
         report_run(run, verdict, link_logs=not passed)
     if passed:
-        with warn_on_error(f"{run}: it cannot be compacted"):
+        with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
 
 

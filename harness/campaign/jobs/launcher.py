@@ -44,7 +44,7 @@ class Launcher:
             ending = "complete"
         else:
             ending, why = "failed", exit_reason(code, folder)
-        argv = ["check", str(self._campaign), folder.name, ending, why]
+        argv = ["check-run", str(self._campaign), folder.name, ending, why]
         child = ChildProcess(argv, folder, self._limits.end_s, CHECK_OUT)
         child.allow(self._limits.check_s, "checking")
         return child

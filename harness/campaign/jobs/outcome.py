@@ -132,8 +132,9 @@ class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
         if not self.runs:
             return ""
         return (
-            f"In {plural(self.runs, 'run')}, two candidates acted at once for up to {self.longest_s:.1f} s in a way "
-            "that no lease can prevent. That is no failure, but fence their work."
+            f"In {plural(self.runs, 'run')}, two candidates worked as leader at once for up to {self.longest_s:.1f} s. "
+            "No lease can prevent this kind of overlap, so it does not count as a failure. "
+            "Use fencing tokens to protect the leader's work."
         )
 
 
@@ -160,11 +161,12 @@ class FaultImpactCounts(msgspec.Struct, frozen=True, omit_defaults=True):
         if not self.runs:
             return ""
         reach = (
-            f"In {self.inconclusive:,} of them, a promise is unknown because of that."
+            f"In {self.inconclusive:,} of these runs, it made the check of a guarantee inconclusive."
             if self.inconclusive
             else "It affected only the servers whose data was changed."
         )
-        return f"In {plural(self.runs, 'run')}, a data fault did damage, which does not count as a failure. {reach}"
+        runs = plural(self.runs, "run")
+        return f"In {runs}, an injected data fault caused a violation, which does not count as a failure. {reach}"
 
 
 class JobProblem(msgspec.Struct, omit_defaults=True):
@@ -240,18 +242,18 @@ class Tally(msgspec.Struct, omit_defaults=True):
     def unenforced_text(self) -> str:
         """A sentence on `unclaimed`; or nothing."""
         violated = [f"{name} in {plural(runs, 'run')}" for name, runs in self.unenforced.items()]
-        return f"Broken, but not claimed: {join_with_and(violated)}." if violated else ""
+        return f"Violated, but not enforced: {join_with_and(violated)}." if violated else ""
 
     @property
     def remarks(self) -> str:
         """Sentences on what is shown, and is no failure; or nothing."""
-        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
-        known = f"Outages within known limits: {join_with_and(outages)}." if outages else ""
+        outages = [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.known_limits.items())]
+        known = f"Outages covered by known limits: {join_with_and(outages)}." if outages else ""
         listed = (self.limited, self.fault_impact, self.suspected, self.misses)
-        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.dns_outages.items())]
-        names = f"Outages that wrong names excuse: {join_with_and(outages)}." if outages else ""
+        outages = [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.dns_outages.items())]
+        names = f"Outages explained by DNS faults: {join_with_and(outages)}." if outages else ""
         runs = plural(self.kept_unsynced, "run") if self.kept_unsynced else ""
-        kept = runs and f"In {runs}, a power cut may have kept unsynced data, so its loss was not tested."
+        kept = runs and f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested."
         return " ".join(filter(None, [self.unenforced_text, known, names, kept, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:

@@ -170,8 +170,8 @@ class _Campaign:
         }
         for target, _ in totals.by_target:
             if target not in self.programs:
-                message = f"the campaign ran the target {target!r}, which this plan does not have"
-                raise UsageError(message, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
+                message = f"the campaign ran the target {target!r}, which is missing from this plan"
+                raise UsageError(message, where=str(folder / PLAN), remedy="Restore the campaign's original plan.")
 
     def sides(self, ambiguous: set[tuple[str, str, bool]]) -> dict[_Key, _Side]:
         """The systems that had a run with a verdict."""
@@ -248,9 +248,9 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
     inconclusive = []
     if not new.runs:
-        inconclusive.append(f"the later campaign made no runs of {name}")
+        inconclusive.append(f"the later campaign has no runs of {name}")
     elif fault_types := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
-        inconclusive.append(f"only the earlier campaign injected {join_with_and(fault_types)} into {new.name}")
+        inconclusive.append(f"only the earlier campaign tested {new.name} with {join_with_and(fault_types)} faults")
     result: Literal["worse", "inconclusive", "better", "same"] = "same"
     if any(failure.worse for failure in failures) or any(time.result == "worse" for time in times):
         result = "worse"
@@ -260,7 +260,7 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
         result = "better"
     unchanged = "No change was seen." if inconclusive else "No change."
     if not (old.runs and new.runs):
-        unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested it."
+        unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested this system."
     outcome = " ".join(_changes(failures, times, new.covered.election)) or unchanged
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
     return SystemChange(name, result, outcome, inconclusive, failures, times, coverage)
@@ -296,16 +296,16 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], ele
     """What changed for one system, the worst first."""
     new = sorted((failure for failure in failures if failure.change == "new"), key=lambda failure: not failure.worse)
     if new:
-        chance = "" if new[0].worse else ", as expected" if new[0].expected else ", perhaps by chance"
-        more = f" {quantity(len(new) - 1, 'more failure is', 'more failures are')} new." if len(new) > 1 else ""
-        yield f"New{chance}: {new[0].impact[0]}{more}"
+        chance = "" if new[0].worse else " (expected)" if new[0].expected else " (may be due to chance)"
+        more = f" Plus {quantity(len(new) - 1, 'more new failure')}." if len(new) > 1 else ""
+        yield f"New failure{chance}: {new[0].impact[0]}{more}"
     if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
         yield f"{election.changes.capitalize()} are slower after {join_with_and(slower)}."
     if gone := [failure for failure in failures if failure.change == "gone"]:
-        chance = ", perhaps by chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
-        yield f"{quantity(len(gone), 'failure is', 'failures are')} gone{chance}."
+        chance = ", but this may be due to chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
+        yield f"{quantity(len(gone), 'failure')} did not occur again{chance}."
     if shared := [failure for failure in failures if failure.change == "in both"]:
-        yield f"It still fails: {shared[0].impact[0]}"
+        yield f"Still failing: {shared[0].impact[0]}"
 
 
 def _summary(systems: list[SystemChange], inconclusive: list[str]) -> str:
@@ -316,13 +316,13 @@ def _summary(systems: list[SystemChange], inconclusive: list[str]) -> str:
         changes += ["slower elections"] if any(time.result == "worse" for time in system.times) else []
         worse += [f"{join_with_and(changes)} in {system.name}"] if changes else []
     if worse:
-        return f"Worse: {'; '.join(worse)}"
+        return f"FAILED: {'; '.join(worse)}"
     failing = join_with_and([_still_fails(system) for system in systems if any(map(_persists, system.failures))])
     if inconclusive:
-        return f"Unknown whether it got worse: {failing}" if failing else f"Unknown: {inconclusive[0]}"
+        return f"INCONCLUSIVE: {failing}, and {inconclusive[0]}" if failing else f"INCONCLUSIVE: {inconclusive[0]}"
     rare = sum(failure.change == "new" and not failure.expected for system in systems for failure in system.failures)
     chance = f", except for {quantity(rare, 'new failure')} that may be due to chance" if rare else ""
-    return f"Nothing got worse{chance}" + (f", but {failing}" if failing else "")
+    return f"PASSED: nothing got worse{chance}" + (f", but {failing}" if failing else "")
 
 
 def _persists(failure: FailureChange) -> bool:
@@ -331,7 +331,7 @@ def _persists(failure: FailureChange) -> bool:
 
 def _still_fails(system: SystemChange) -> str:
     later = system.coverage[1]
-    return f"{system.name} still fails, in {Rate(later.failed, later.runs).phrase}"
+    return f"{system.name} still fails in {Rate(later.failed, later.runs).phrase}"
 
 
 def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
@@ -369,9 +369,9 @@ def _sample(histogram: Histogram) -> dict[float, int]:
 def _inconclusive_reasons(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
     """Why the comparison as a whole could miss a regression."""
     if not earlier:
-        yield "the earlier campaign made no runs"
+        yield "the earlier campaign has no runs"
     if new.verdict.canary_missed:
-        yield "the later campaign did not detect its planted test bug (the canary), so it may have missed failures"
+        yield "the later campaign's self-test did not find its planted bug, so real failures may have been missed too"
 
 
 def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
@@ -398,4 +398,4 @@ def _coverage_summary(side: _Side, other: _Side) -> CoverageSummary:
 
 def _injected(covered: Coverage) -> set[str]:
     """Every fault that took effect, with its target."""
-    return {f"{fault_type} of {target}" for fault_type, targets in covered.faults.items() for target in targets}
+    return {f"{fault_type} ({target})" for fault_type, targets in covered.faults.items() for target in targets}

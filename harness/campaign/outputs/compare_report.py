@@ -28,8 +28,8 @@ from onethrone.harness.report.formatting import duration
 from onethrone.harness.results.folder import resolve
 
 FILE = "compare.json"
-_CHANGES = {"new": "New", "gone": "Gone", "not run": "Not tested again", "in both": "In both"}
-_TOO_FEW = "too few elections to tell"
+_CHANGES = {"new": "New", "gone": "No longer seen", "not run": "Not retested", "in both": "Still failing"}
+_TOO_FEW = "too few elections to compare"
 _PAGE = page_of("compare.html")
 
 
@@ -38,7 +38,8 @@ def default_folder(before: Path, after: Path) -> Path:
     before = before.resolve()
     folder = after.resolve() / "compared" / f"{before.parent.name}-{before.name}"
     if folder.resolve() != folder:
-        raise UsageError("a link is in the way of the page", where=str(folder), remedy="Choose a folder with --out.")
+        message = "refusing to write the comparison here, because the path contains a symbolic link"
+        raise UsageError(message, where=str(folder), remedy="Choose another folder with --out.")
     return folder
 
 
@@ -75,7 +76,7 @@ def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = Fa
     limits = [reason for reason in comparison.inconclusive if reason not in comparison.summary][:1]
     rows: list[Row] = [
         ("Changes", _details(comparison) if verbose else changes),
-        ("Limits", [*comparison.inconclusive, *comparison.notes] if verbose else limits),
+        ("Caveats", [*comparison.inconclusive, *comparison.notes] if verbose else limits),
     ]
     for label, folder, side in zip(
         ("Before", "After"), (comparison.before, comparison.after), comparison.coverage, strict=True
@@ -120,6 +121,6 @@ def _failure(failure: FailureChange) -> str:
 
 def _times(time: ElectionTimeChange) -> str:
     before, after = (duration(round(ms * 1e6)) for ms in (time.before_ms, time.after_ms))
-    medians = f"{before} ({time.count_before}) -> {after} ({time.count_after})"
+    medians = f"{before} (n = {time.count_before}) -> {after} (n = {time.count_after})"
     result = _TOO_FEW if time.result == "too few rounds" else f"{time.result} (p = {time.p_value:.2g})"
-    return f"  median election after {describe_after(time.after)}: {medians}, {result}"
+    return f"  median election time after {describe_after(time.after)}: {medians}, {result}"

@@ -25,14 +25,14 @@ LOW_MS, HIGH_MS = 10.0, 100_000.0
 
 _TARGETS = {
     coverage.LINKS: "the network",
-    coverage.SUBSTITUTE: "another (none had the role)",
+    coverage.SUBSTITUTE: "a substitute (no server had the role)",
     "random": "a random server",
     "all": "all servers",
     "elected": "newly elected leader",
-    "working": "acting candidate",
+    "working": "candidate working as leader",
     "waiting": "waiting candidate",
-    "store": "the whole store",
-    "store-leader": "the store's leader",
+    "store": "the whole lock service",
+    "store-leader": "the lock service's leader",
     "oldest": "each server in turn",
 }
 

@@ -31,7 +31,7 @@ def junit(results: CampaignResults) -> bytes:
 
 
 def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
-    case = add_case(ET.SubElement(suites, "testsuite", name="verdict"), "the campaign is valid", "verdict", 0.0)
+    case = add_case(ET.SubElement(suites, "testsuite", name="verdict"), "the campaign passed", "verdict", 0.0)
     if verdict.valid is False:
         add_result(case, "failure", verdict.sentence, "\n".join(verdict.inconclusive))
     elif verdict.valid == "unknown":
@@ -68,9 +68,9 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
         job = row.job
         if job.canary:
             continue
-        bug = f", planted {job.bug}" if job.bug else ""
+        bug = f", planted bug {job.bug}" if job.bug else ""
         name = f"{job.id}: {job.target}, {job.servers} servers, {job.fault_set}, seed {job.seed}{bug}"
-        name += f", repeats {job.repeats}" if job.repeats else ""
+        name += f", rerun of {job.repeats}" if job.repeats else ""
         case = add_case(suite, name, "hosts", row.seconds)
         if row.word == "failed" and job.target in verdict.expected:
             continue
@@ -84,7 +84,8 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
         elif row.word == "inconclusive":
             add_result(case, "error", row.summary, row.folder, "inconclusive")
         elif row.word in ("aborted", "unconfirmed"):
-            add_result(case, "skipped", "the campaign aborted it" if row.word == "aborted" else row.summary, row.folder)
+            reason = "the campaign was stopped during this run" if row.word == "aborted" else row.summary
+            add_result(case, "skipped", reason, row.folder)
 
 
 def _canary(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
@@ -93,4 +94,6 @@ def _canary(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> Non
         case = add_case(suite, "the planted bug is detected", "canary", 0.0)
         if verdict.canary_missed:
             runs = quantity(totals.canary.runs, "run")
-            add_result(case, "error", f"not detected in {runs}, so real bugs may be missed", "", "canary")
+            add_result(
+                case, "error", f"the planted bug was not found in {runs}, so real bugs may be missed too", "", "canary"
+            )

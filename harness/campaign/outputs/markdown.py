@@ -16,26 +16,26 @@ from onethrone.harness.results import version
 def markdown(results: CampaignResults) -> str:
     """The whole text."""
     plan, totals, verdict = results.plan, results.totals, results.verdict
-    about = f"{plan.name}, {date(totals.started_at)} to {date(totals.last_at)}."
+    about = f"Campaign {plan.name} ran from {date(totals.started_at)} to {date(totals.last_at)}."
     table = [
-        "| system | verdict | runs that failed | elections | what happened |",
+        "| System | Verdict | Failed runs | Elections | What happened |",
         "|---|---|---|---|---|",
         *(_row(system, results.elections(system)) for system in verdict.systems),
     ]
     parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), text(str(results.changes or ""))]
     parts += [_failure(about, results.folder) for about in results.failures]
     parts += ["### Systems" if results.failures else "", "\n".join(table)]
-    parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
+    parts.append(text(f"{about} Checked by Onethrone {version.full()}."))
     parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
     parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
     if results.gaps:
         parts.append("### Not tested\n\n" + "\n".join(f"- {text(f'{gap.system}: {gap}')}" for gap in results.gaps))
     if verdict.inconclusive:
-        parts.append("### Not shown\n\n" + "\n".join(f"- {text(reason)}" for reason in verdict.inconclusive))
+        parts.append("### Inconclusive results\n\n" + "\n".join(f"- {text(reason)}" for reason in verdict.inconclusive))
     if totals.repeats:
         repeats = [f"- {text(str(repeat))}." for repeat in latest_repeats(totals).values()]
-        earlier = f"{len(totals.repeats) - len(repeats):,} earlier ones are left out."
-        parts += ["### Repeated runs", "\n".join(repeats), earlier if len(totals.repeats) > len(repeats) else ""]
+        earlier = f"{len(totals.repeats) - len(repeats):,} earlier discarded runs are not shown."
+        parts += ["### Discarded runs", "\n".join(repeats), earlier if len(totals.repeats) > len(repeats) else ""]
     return "\n\n".join(filter(None, parts)) + "\n"
 
 
@@ -51,9 +51,9 @@ def _failure(about: FailureDetails, campaign: Path) -> str:
     facts = [
         *about.lines(campaign),
         about.example.explanation and f"What happened in that run: {about.example.explanation}",
-        f"The first run, with seed {first.seed}, after {first.at_s:.3f} s: {first.message}.",
+        f"First failing run (seed {first.seed}), at {first.at_s:.3f} s: {first.message}.",
     ]
-    expected = ", as the plan expects" if failure.expected else ""
+    expected = " (expected by the plan)" if failure.expected else ""
     label = f"Failure {failure.id}".strip()
     parts = [f"### {text(f'{label}: {failure.name}, in {failure.rate}{expected}')}"]
     parts.append("\n".join(f"- {text(fact)}" for fact in facts if fact))

@@ -17,7 +17,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis import failure_details, untested
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.results import CampaignResults, read
-from onethrone.harness.campaign.analysis.totals import TIME_UP
+from onethrone.harness.campaign.analysis.totals import TIME_UP, shown_verdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
 from onethrone.harness.campaign.retention import SLOWEST
@@ -129,6 +129,7 @@ def page_of(template: str) -> StandalonePage:
         ms=lambda ms: duration(round(ms * 1e6)),
         thousands=thousands,
         visible=visible,
+        shown_verdict=shown_verdict,
         shade=_shade,
         noun=fault_type_noun,
         time_of_day=summary_file.time_of_day,

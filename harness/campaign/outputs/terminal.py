@@ -1,9 +1,9 @@
 """A campaign on a terminal: its status while it runs, its result in a few lines, and the details for `-v`.
 
-Invalid: pysyncobj 0.3.14 failed in 2 of 30 runs.
+FAILED: committed values were lost in 2 of 30 runs of pysyncobj 0.3.14.
   Failure g1  Lost 35 of 164 acknowledged writes.
               Smallest case: 1 fault on 3 servers (kill).
-  Changes     Since 2026-12-30 21:00 UTC: 1 new failure (g1).
+  Changes     Since the campaign of 2026-12-30 21:00 UTC: 1 new failure (g1).
   Tested      30 runs, 412 faults, 280 elections in 1 h
   Not tested  the fault disk-slow (never took effect)
   Report      results/nightly/20261231T210000Z/report.html
@@ -41,8 +41,11 @@ def status(totals: Totals) -> str:
     verdicts = ", ".join(f"{count:,} {word}" for word, count in others.items() if count)
     runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all passed' if counts.passed > 1 else 'passed')}"
     shrinking = join_with_and(list(dict.fromkeys(job.group for job in jobs if job.kind == "shrink")))
-    activities = [shrinking and f"shrinking {shrinking}", totals.no_room and f"waiting for room: {totals.no_room}"]
-    return "; ".join(filter(None, [runs if counts.completed else "no run has ended yet", *activities]))
+    activities = [
+        shrinking and f"shrinking {shrinking}",
+        totals.no_room and f"waiting for disk space: {totals.no_room}",
+    ]
+    return "; ".join(filter(None, [runs if counts.completed else "no run has finished yet", *activities]))
 
 
 def result(results: CampaignResults, *, verbose: bool = False) -> str:
@@ -52,8 +55,8 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
     rows = [_in_full(about, results) if verbose else _failure(about, shown) for about in shown[:SHOWN_MAX]]
     describe = FailoverCost.describe if verbose else FailoverCost.describe_briefly
     rows += [
-        ("", f"The report has {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
-        ("Damage", _other_impact(results, shown, describe)),
+        ("", f"See the report for {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
+        ("Impact", _other_impact(results, shown, describe)),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
@@ -77,11 +80,13 @@ def _failure(about: FailureDetails, shown: list[FailureDetails]) -> Row:
     causes = []
     if fewest := about.fewest:
         fault_types = ", ".join(dict.fromkeys(fewest.case.fault_types))
-        guarantee = "" if fewest.case.guarantee == failure.impact[0].guarantee else f" of {fewest.case.guarantee}"
+        guarantee = (
+            "" if fewest.case.guarantee == failure.impact[0].guarantee else f" that violates {fewest.case.guarantee}"
+        )
         causes.append(f"Smallest case{guarantee}: {fewest.extent}{fault_types and f' ({fault_types})'}.")
     if about.finding:
         fix, guarantee = about.finding.fixed_in, about.finding.other_guarantee
-        subject = f"The violation of {guarantee}" if guarantee else "It"
+        subject = f"The {guarantee} violation" if guarantee else "This"
         causes.append(f"{subject} looks like a known bug{fix and f', fixed in {fix}'}.")
     return f"Failure {failure.id}", map(" ".join, (sentences, causes))
 
@@ -124,20 +129,20 @@ def _outage(results: CampaignResults) -> str:
         return ""
     time_s, is_normal, lacking, system = max(outages, key=lambda outage: outage[:2])
     subject = f" ({system.label})" if _has_several_systems(results) or not is_normal else ""
-    return f"at most {format_duration(time_s)} without {lacking}{subject}"
+    return f"up to {format_duration(time_s)} without {lacking}{subject}"
 
 
 def _reported_errors(results: CampaignResults) -> str:
     runs, known = results.totals.overall.with_errors, ", which look like a known bug" if results.known_errors else ""
     is_news = runs and results.verdict.valid is not False
-    return f"servers reported errors in {quantity(runs, 'run')}{known}" if is_news else ""
+    return f"the servers logged errors in {quantity(runs, 'run')}{known}" if is_news else ""
 
 
 def _tested(results: CampaignResults) -> str:
     verdict, covered, runs = results.verdict, results.outcomes.coverage(), results.totals.overall.completed
     if not runs:
         return ""
-    numbers = {"run": runs, "fault": covered.verified(), "leadership" if covered.lease else "election": covered.epochs}
+    numbers = {"run": runs, "fault": covered.verified(), "leader term" if covered.lease else "election": covered.epochs}
     amounts = ", ".join(quantity(count, noun) for noun, count in numbers.items() if count)
     others = {system.name for system in verdict.systems if system.word != "passed"}
     held = list(dict.fromkeys(system.name for system in verdict.systems if system.name not in others))
@@ -151,7 +156,7 @@ def _not_tested(results: CampaignResults) -> str:
     gap = next((gap for gap in results.gaps if gap.is_important), None)
     unchecked = next((system.name for system in results.verdict.systems if system.writes_unchecked), "")
     if unchecked and (gap is None or gap.subject not in ("everything", "timeouts")):
-        system, text = unchecked, "lost writes"
+        system, text = unchecked, "whether writes are lost"
     elif gap:
         system, text = gap.system, f"{gap.brief} ({gap.why})"
     else:
@@ -169,8 +174,8 @@ def _details(results: CampaignResults) -> Iterator[Row]:
         heading = f"{system.label}: {system.rate} failed. {system.outcome}"
         yield system.word.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
     yield "Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items())
-    yield "Lost", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
-    yield "Doubts", results.verdict.inconclusive
+    yield "Discarded", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
+    yield "Uncertain", results.verdict.inconclusive
     yield "Not tested", (f"{gap.system}: {gap}" for gap in results.gaps)
 
 

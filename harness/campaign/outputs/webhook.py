@@ -39,7 +39,8 @@ def url_of(plan: CampaignPlan) -> str:
     url = os.path.expandvars(plan.notify.url)
     if plan.notify.url and not url.startswith(("http://", "https://")):
         raise UsageError(
-            "it is neither http:// nor https://, or its environment variable is not set", where="[notify] url"
+            "the URL must start with http:// or https://; if it uses an environment variable, check that it is set",
+            where="[notify] url",
         )
     return url
 
@@ -73,7 +74,7 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
     sentence = verdict.sentence
     if event == FIRST_FAILURE:
         first = next((failure for failure in verdict.failures if not failure.expected), None)
-        sentence = f"First failure: {first.name}: {' '.join(impact(first.worst))}" if first else sentence
+        sentence = f"First failure, in {first.name}: {' '.join(impact(first.worst))}" if first else sentence
     return {
         "event": event,
         "id": f"{campaign.parent.name}/{campaign.name}/{event}/{totals.sessions}",
@@ -105,15 +106,15 @@ def _post(url: str, data: bytes) -> tuple[str, bool]:
             return "", False
     except urllib.error.HTTPError as error:
         error.close()
-        return f"its server answered {error.code}", error.code >= 500 or error.code in (408, 429)
+        return f"the server responded with HTTP {error.code}", error.code >= 500 or error.code in (408, 429)
     except urllib.error.URLError as error:
-        return f"its server cannot be reached: {error.reason}", True
+        return f"the server cannot be reached: {error.reason}", True
     except TimeoutError:
-        return f"its server did not answer within {ANSWER_S:g} s", True
+        return f"the server did not respond within {ANSWER_S:g} s", True
     except (OSError, http.client.HTTPException) as error:
-        return f"its server does not speak HTTP, or hung up: {type(error).__name__}", True
+        return f"the server closed the connection or sent an invalid response ({type(error).__name__})", True
     except ValueError:
-        return "[notify] url is not an address", False
+        return "[notify] url is not a valid URL", False
 
 
 DEADLINE_S = 60.0
@@ -155,13 +156,13 @@ class Notifier:
         try:
             folder.mkdir(exist_ok=True)
             self._child = ChildProcess(["notify", str(self._state.folder), event], folder, end_s=1.0)
-            self._child.allow(DEADLINE_S, "the webhook's server")
+            self._child.allow(DEADLINE_S, "calling the webhook")
         except OSError as error:
-            self._log(f"the webhook was not called: {error.strerror}")
+            self._log(f"the webhook call failed: {error.strerror}")
 
     def _wait(self) -> None:
         if self._child is None:
             return
         child, self._child = self._child, None
         if code := child.wait():
-            self._log(f"the webhook was not called: {child.why or exit_reason(code, self._state.folder / '.notify')}")
+            self._log(f"the webhook call failed: {child.why or exit_reason(code, self._state.folder / '.notify')}")

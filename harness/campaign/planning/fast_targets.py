@@ -47,7 +47,7 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         if run is None or target.speedup or wanted == 1 or not (wanted or _has_variant_by_default(target)):
             continue
         if not wanted and speedup.fastest(run) < WORTHWHILE:
-            notices.append(f"{target.name} runs only at its own settings: {speedup.why_no_faster(run)}")
+            notices.append(f"{target.name} runs only with its normal timeouts: {speedup.why_no_faster(run)}")
             continue
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
         toml.refuse(f"target {target.name}", checks.problems(fast))
@@ -55,7 +55,7 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         variants[target.name] = replace(
             target, name=name, limit_s=None, speedup=fast.time.speedup, fast_variant_of=target.name
         )
-        notices.append(f"{name} has the timeouts divided by {fast.time.speedup:g}: {speedup.changes(fast)}")
+        notices.append(f"{name} runs with {fast.time.speedup:g}x shorter timeouts: {speedup.changes(fast)}")
     if not variants:
         return plan, notices
     lengths_s = plans.run_lengths_s(replace(plan, targets=(*variants.values(), *plan.targets)))
@@ -63,8 +63,8 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
     others_s = sum(run_s for name, run_s in takes_s.items() if name not in variants)
     left_out = list(_too_long({name: takes_s[name] for name in variants}, plan.length_s - others_s))
     notices += [
-        f"{name} is not tested at its own settings: a run takes about {durations.text(takes_s[name])}, "
-        "which is too much of so short a campaign"
+        f"{name} will not be tested with its normal timeouts: the campaign is too short for runs "
+        f"that take about {durations.text(takes_s[name])} each"
         for name in left_out
     ]
     originals = (_original(target, target.name in variants) for target in plan.targets if target.name not in left_out)

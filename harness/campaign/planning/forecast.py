@@ -193,11 +193,11 @@ def refuse_if_too_short(expected: Forecast) -> None:
         needed_s = 60 * math.ceil(max(target.first_done_s for target in late) / 60)
         raise UsageError(
             "\n".join(
-                f"{target.name} would get no run on hosts in {durations.text(expected.length_s)}: "
-                f"its first one would end after about {durations.text(target.first_done_s)}"
+                f"{target.name} would not complete a single run in {durations.text(expected.length_s)}: "
+                f"its first run would finish after about {durations.text(target.first_done_s)}"
                 for target in late
             ),
-            remedy=f"Give --for {needed_s // 60}m or more, or shorten the runs with --time-limit"
+            remedy=f"Use --for {needed_s // 60}m or longer, or shorten the runs with --time-limit"
             + (", or test fewer systems." if len(expected.targets) > 1 else "."),
         )
 
@@ -205,32 +205,34 @@ def refuse_if_too_short(expected: Forecast) -> None:
 def summary(target: TargetForecast) -> str:
     """One line: "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
-    on_hosts += ", in each lab" if target.per_lab else ""
+    on_hosts += ", per parallel lab" if target.per_lab else ""
     return f"{target.name}: {on_hosts}"
 
 
 def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
     sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
-    size = f"{sizes} servers" if target.stores is None else f"{sizes} candidates, {plural(target.stores, 'store')}"
-    faults = plural(len(set().union(*target.fault_sets.values())), "kind")
-    yield f"{size}, {faults} of fault, {plural(len(target.checked), 'promise')}"
+    size = f"{sizes} servers"
+    if target.stores is not None:
+        size = f"{sizes} candidates, {plural(target.stores, 'lock server')}"
+    faults = plural(len(set().union(*target.fault_sets.values())), "fault type")
+    yield f"{size}, {faults}, {plural(len(target.checked), 'guarantee')}"
     if target.uncommon:
-        yield f"only if the hosts can do them, and many cannot: {', '.join(target.uncommon)}"
+        yield f"faults that many hosts do not support, and that are skipped there: {', '.join(target.uncommon)}"
     if verbose:
         yield from (f"fault set {name}: {', '.join(fault_types)}" for name, fault_types in target.fault_sets.items())
-        yield from (f"without {line}" for line in _by_reason(target.left_out))
-        yield f"judges: {', '.join(target.checked) or 'nothing'}"
-        yield from (f"does not judge {line}" for line in _by_reason(target.unchecked))
+        yield from (f"skips {line}" for line in _by_reason(target.left_out))
+        yield f"checks: {', '.join(target.checked) or 'nothing'}"
+        yield from (f"does not check {line}" for line in _by_reason(target.unchecked))
 
 
 def describe(expected: Forecast, *, verbose: bool = False) -> Iterator[str]:
     """The lines that `--dry-run` prints."""
-    yield f"Dry run. In {durations.text(expected.length_s)}, if nothing fails:"
+    yield f"Dry run. Estimate for a campaign of {durations.text(expected.length_s)} in which no run fails:"
     for target in expected.targets:
         yield summary(target)
         yield from (f"  {line}" for line in _describe_target(target, verbose))
     if expected.canary:
-        yield f"The canary, our own server with the planted bug {expected.canary}, runs first."
+        yield f"A self-test runs first, on the built-in server with the planted bug {expected.canary}."
     if expected.shrink_all_s:
         each, in_all = map(durations.text, (expected.shrink_each_s, expected.shrink_all_s))
-        yield f"Shrinking may take {each} for each failure, and {in_all} in all."
+        yield f"Shrinking may take up to {each} per failure, and {in_all} in total."

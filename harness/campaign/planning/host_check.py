@@ -74,7 +74,9 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
             fault_types = run.nemesis.faults or usual_fault_types(system)
             reasons = dict(_lacking(fault_types, seen[ports]))
             if len(reasons) == len(set(fault_types)):
-                raise UsageError("\n".join(reasons.values()), remedy="Leave out the fault set that has only these.")
+                raise UsageError(
+                    "\n".join(reasons.values()), remedy="Remove the fault set that contains only these fault types."
+                )
             lacking |= reasons
     return lacking
 
@@ -83,7 +85,7 @@ def _lacking(fault_types: Sequence[str], capabilities: Capabilities) -> Iterator
     for fault_type in fault_types:
         for host, of_host in capabilities.items():
             if why := FAULT_TYPES[fault_type].why_not({**dict.fromkeys(BACKENDS, ""), **of_host}):
-                yield fault_type, f"{host} cannot do {fault_type}: {why}"
+                yield fault_type, f"{host} does not support {fault_type} faults: {why}"
 
 
 def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None]) -> None:
@@ -146,7 +148,7 @@ def _scratch_folder(results: Path) -> Iterator[Path]:
         results.mkdir(parents=True, exist_ok=True)
         folder = Path(tempfile.mkdtemp(prefix="check-", dir=results)).resolve()
     except OSError as error:
-        raise UsageError(f"{results}: no run can be saved there: {error.strerror}") from None
+        raise UsageError(f"{results}: cannot save runs there: {error.strerror}") from None
     keep = False
     try:
         yield folder

@@ -85,7 +85,7 @@ PASSED, VIOLATION = "passed", "violation"
 
 NAME_MAX, SHARE_MAX = 40, 1000
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_MAX - 1}}}")
-_A_NAME = f"a name of at most {NAME_MAX} letters, digits, '.', '_' and '-'"
+_A_NAME = f"a valid name (up to {NAME_MAX} letters, digits, '.', '_' and '-', starting with a letter or digit)"
 LENGTH_MAX_S = 30 * 86_400
 COMBINATIONS_MAX = 5000
 """Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
@@ -109,62 +109,63 @@ ProcessDeadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
 
 class HostsSection(msgspec.Struct, frozen=True):
-    """`[hosts]`: where runs on hosts take place."""
+    """`[hosts]`: the hosts that the campaign runs on."""
 
     ensembles: tuple[str, ...] = ("lab:5",)
-    """Ensembles that run in parallel: "lab:N", or host names separated by commas."""
+    """Groups of hosts that run in parallel. Each is "lab:N", or host names separated by commas."""
     jobs: Annotated[int, Meta(ge=1, le=1024)] | None = None
-    """Number of labs side by side, for all ensembles together.  None: as many as this machine carries."""
+    """Total number of labs that run in parallel. By default, as many as this machine can handle."""
     ssh_config: str = ""
     allowed: tuple[str, ...] = ()
-    """Your own hosts that faults may hit."""
+    """Existing hosts on which you allow fault injection."""
     allow_host_clock: bool = False
-    """Whether faults may set the hosts' own clocks."""
+    """Whether faults may change the system clock of the hosts."""
     max_down: MaxDown | None = None
     never: tuple[str, ...] = ()
-    """What faults may hit: see `harness.plan.options.NemesisPlan`."""
+    """Hosts that faults must never affect."""
     unsupported_faults: tuple[str, ...] = ()
-    """Kinds of fault that these hosts cannot do, and that are left out of fault sets.  The campaign finds them."""
+    """Fault types that the hosts do not support. The campaign detects them, and removes them from all fault sets."""
     network: str = ""
-    """The network in which hosts that exist reach each other; empty: it is found by trying."""
+    """The network over which existing hosts reach each other. If empty, it is detected by probing."""
     addresses: dict[str, str] = msgspec.field(default_factory=dict)
-    """By host, the address that its peers use."""
+    """For each host, the address at which its peers reach it."""
     ssh: SshTransport = "paramiko"
     directory: str = STATE_DIRECTORY
 
 
 class Target(msgspec.Struct, frozen=True):
-    """`[[targets]]`: a system under test, and the ensembles that it forms."""
+    """`[[targets]]`: a system under test, and the cluster sizes to test it with."""
 
     name: str = "plain"
-    """In a file that names its system, the default is the system's name."""
+    """The target's name in reports. If the target specifies a system, the default is the system's name."""
     share: Annotated[int, Meta(ge=1, le=SHARE_MAX)] = 1
-    """How often it runs, relative to the shares of other targets."""
+    """How often this target runs, relative to the other targets."""
     system: str = registry.DEFAULT
     system_settings: SystemSettings | None = None
-    """The system's own settings; None if all have their defaults."""
+    """Settings of the system. None if they all have their default values."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
-    """By host, the system of its server, where that is not `system`."""
+    """For a mixed cluster, the system to run on each host that does not run `system`."""
     servers: tuple[Annotated[int, Meta(ge=checks.MIN_REPLICATED, le=HOSTS_MAX)], ...] = (5, 3)
-    """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for.  With a lease they count
-    the store and the candidates, and the default in a file has room for three candidates."""
+    """Cluster sizes to test. A size is skipped on host groups that are too small for it. In lease tests, the size
+    includes the lock service and the candidates, and the default leaves room for three candidates.
+    """
     fault_sets: tuple[str, ...] = ()
-    """Names of fault sets; empty is all of them.  Kinds that the system cannot have are left out of each."""
+    """Names of the fault sets to use, or empty for all. Fault types that the system does not support are skipped."""
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
-    """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
+    """Length of each run, in seconds. Defaults to `[time] limit_s`, or else to what the system needs."""
     speedup: Speedup | None = None
-    """The factor by which its timeouts are divided.  None: 1, and a new campaign adds a fast twin (`fast_targets`)."""
+    """Divides the target's timeouts by this factor. If unset, a new campaign adds a copy with shortened timeouts."""
     fast_variant_of: str | None = None
-    """For a fast twin, the name of its original.  A short campaign lacks that target."""
+    """For a copy with shortened timeouts, the name of the original target. A short campaign omits the original."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     guarantees: tuple[str, ...] | None = None
-    """Custom promises."""
+    """Custom guarantees to check."""
     known_limits: tuple[KnownLimit, ...] | None = None
     deadlines: DeadlinesPlan = DeadlinesPlan()
     limits: LimitsPlan = LimitsPlan()
     expect: str = PASSED
-    """The expected result of its runs: "passed", or "violation" if they are meant to fail."""
+    """The expected result: "passed", or "violation" if the target's runs are supposed to fail."""
 
     @property
     def is_fast(self) -> bool:
@@ -183,13 +184,13 @@ class Target(msgspec.Struct, frozen=True):
 
 
 class Canary(msgspec.Struct, frozen=True):
-    """A planted bug that tests the harness.  Until it is detected, the verdict is unknown at best."""
+    """`[canary]`: a self-test with a planted bug. The campaign cannot pass until it has found this bug."""
 
     bug: str = "half-quorum"
     system: ClassVar[str] = "onethrone"
     """The system whose servers can have it."""
     every: Annotated[int, Meta(ge=1, le=10**9)] = 100
-    """Number of runs between two canaries.  The canary also runs first, until it is detected."""
+    """Number of runs between two self-tests. The self-test also runs first, until it finds the bug."""
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
@@ -199,41 +200,41 @@ class ProcessDeadlines(msgspec.Struct, frozen=True):
     """Seconds after which a child process is stopped."""
 
     hosts_s: ProcessDeadline = 180.0
-    """To create, inspect and connect the hosts."""
+    """Time allowed to create the hosts, connect to them and inspect them."""
     slack_s: ProcessDeadline = 60.0
-    """Added to the planned length of each phase of a run."""
+    """Extra time on top of the planned length of each phase of a run."""
     end_s: ProcessDeadline = 60.0
-    """From SIGTERM, after which a run heals its hosts and is judged, to SIGKILL."""
+    """Time between SIGTERM and SIGKILL. The run uses it to heal its hosts and check its history."""
     check_s: ProcessDeadline = 600.0
     replay_s: ProcessDeadline = 600.0
     shrink_s: ProcessDeadline = 600.0
 
 
 class Shrink(msgspec.Struct, frozen=True):
-    """`[shrink]`: the time that hosts may spend on rerunning and shrinking failures that the simulator cannot."""
+    """`[shrink]`: how much time the hosts may spend on reproducing and shrinking failures of real systems."""
 
     share: Annotated[float, Meta(ge=0, le=1)] = 0.5
-    """For all failures together, as a share of the campaign's length; 0: nothing is shrunk on hosts."""
+    """Time for all failures together, as a fraction of the campaign's length. 0 disables shrinking on hosts."""
     limit_s: Annotated[float, Meta(gt=0, le=DAY_S)] = 1800.0
-    """For each failure."""
+    """Maximum time per failure, in seconds."""
 
 
 class Budget(msgspec.Struct, frozen=True):
     """Limits on disk use."""
 
     disk_mb: Annotated[float, Meta(ge=1, le=1e9)] = 20_000.0
-    """For all that it keeps."""
+    """Maximum size of the campaign's results, in MB."""
     free_mb: Annotated[float, Meta(ge=0, le=1e9)] = 1_000.0
-    """To be left free on the disk."""
+    """Disk space to leave free, in MB."""
 
 
 class Retention(msgspec.Struct, frozen=True):
-    """How many runs are kept.  Those that the morning page points to stay in any case (`campaign.retention`)."""
+    """`[retention]`: how many runs are kept on disk. Runs that the campaign report links to are always kept."""
 
     passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
-    """Passing runs on hosts, each with its report, but without logs and journals."""
+    """Number of passing runs to keep. They keep their reports, but not their logs and journals."""
     failing: Annotated[int, Meta(ge=1, le=1000)] = 10
-    """Whole runs on hosts, for each failure of a target, and for each way in which its runs were unknown."""
+    """Number of complete runs to keep per target for each distinct failure, and for each kind of inconclusive run."""
 
 
 FIRST_FAILURE: Final = "first-failure"
@@ -244,7 +245,8 @@ class Notify(msgspec.Struct, frozen=True):
     """A webhook (`harness.campaign.outputs.webhook`)."""
 
     url: str = ""
-    """Empty: none.  `$NAME` is taken from the environment, which keeps a secret out of the results."""
+    """The webhook's URL, or empty for none. `$NAME` is read from the environment, which keeps secrets out of results.
+    """
     on: tuple[Literal["first-failure", "end"], ...] = (FIRST_FAILURE, END)
 
 
@@ -253,16 +255,16 @@ class CampaignPlan(msgspec.Struct, frozen=True):
 
     name: str = "campaign"
     seed: Seed = 0
-    """The first seed; each run takes the next."""
+    """The first seed. Each run uses the next one."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
     fault_sets: FaultSets = msgspec.field(default_factory=lambda: {"all": ()})
-    """Kinds of fault by the name of the fault set; an empty list is every kind that the hosts can do."""
+    """Named lists of fault types. An empty list selects every fault type that the hosts support."""
     targets: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
     heal_after_s: HealAfter = 30.0
     low_thresholds: bool | None = None
-    """Whether runs lower the thresholds that their systems state.  None: half of them do."""
+    """Whether runs lower the system's snapshot and batch thresholds. By default, half of the runs do."""
     canary: Canary = Canary()
     shrink: Shrink = Shrink()
     deadlines: ProcessDeadlines = ProcessDeadlines()
@@ -272,7 +274,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     report_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 60.0
     """Seconds between updates of the report while the campaign runs."""
     fail_on_reported_errors: bool = False
-    """Whether the campaign is invalid when servers themselves reported errors, though no promise was broken."""
+    """Whether errors logged by the servers fail the campaign, even if no guarantee was violated."""
 
     @property
     def length_s(self) -> float:
@@ -297,7 +299,7 @@ def seconds_of(text: str, where: str) -> float:
     """Seconds of a length of time such as "90s", "30m", "8h", "2d".  Raises UsageError."""
     length_s = durations.duration_s(text, where)
     if length_s > LENGTH_MAX_S:
-        raise UsageError(f"{where} {text}: 30d at most")
+        raise UsageError(f"{where} {text}: the maximum is 30d")
     return length_s
 
 
@@ -327,7 +329,7 @@ def load(
     `[time]`.  See `trust.admit` for the other arguments.  Raises UsageError with everything that is wrong, one problem
     a line.
     """
-    remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
+    remedy = f"Create a plan with `onethrone campaign --init {path} --system NAME`."
     parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
     _check_needs_no_simulator(document, path)
@@ -454,7 +456,7 @@ def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
     return [servers for servers in target.servers if servers <= largest]
 
 
-HOSTS_CANNOT = "the hosts cannot do it"
+HOSTS_CANNOT = "not supported by the hosts"
 
 
 def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
@@ -473,7 +475,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         if not run.hosts.simulated and (why := checks.why_fixed_members(run, system)):
             reasons = dict.fromkeys(member_rounds.MEMBERSHIP_FAULT_TYPES, why) | reasons
         if system.profile().lease and _has_default_fault_sets(plan):
-            why = "not every candidate can have it; name it in [fault_sets] of your own to try"
+            why = "not supported by every candidate program; to try anyway, list it in [fault_sets]"
             not_for_candidates = [
                 fault_type
                 for fault_type in default_fault_types()
@@ -650,7 +652,8 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
             Problem(
                 "",
                 "",
-                f"[[targets]] {combinations} combinations of size, fault set and ensemble; {COMBINATIONS_MAX} at most",
+                f"[[targets]] the plan has {combinations} combinations of cluster size, fault set and hosts; "
+                f"the maximum is {COMBINATIONS_MAX}",
             )
         ]
     problems = [*_wrong_names(plan), *toml.out_of_range(plan)]
@@ -668,7 +671,7 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
 def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
     for number, target in enumerate(plan.targets, 1):
         if any_run(plan, target) is None:
-            needs = f"an ensemble of {min(target.servers)} hosts"
+            needs = f"{min(target.servers)} hosts, and no entry in [hosts] ensembles has that many"
             yield Problem(f"targets {number}", "", f"{target.name} would never run: it needs {needs}")
 
 
@@ -686,24 +689,24 @@ def _wrong_names(plan: CampaignPlan) -> list[Problem]:
     except UsageError as error:
         problems.append(Problem("", "length", str(error).lstrip()))
     if not plan.fault_sets:
-        problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
+        problems.append(Problem("fault_sets", "", "define at least one fault set; `all = []` selects every fault type"))
     for fault_set, fault_types in plan.fault_sets.items():
         problems += [
-            Problem("fault_sets", fault_set, f"there is no {k!r}{fault_type_hint(k)}")
+            Problem("fault_sets", fault_set, f"unknown fault type {k!r}{fault_type_hint(k)}")
             for k in fault_types
             if k not in FAULT_TYPES
         ]
     names = [target.name for target in plan.targets]
     problems += [
-        Problem(f"targets {number}", "name", f"another target is named {name}, too")
+        Problem(f"targets {number}", "name", f"another target is already named {name}")
         for number, name in enumerate(names, 1)
         if name in names[: number - 1]
     ]
     if not names:
-        problems.append(Problem("", "", "[[targets]] there is none"))
+        problems.append(Problem("", "", "[[targets]] define at least one target"))
     if plan.canary.bug not in bugs.names():
         problems.append(
-            Problem("canary", "bug", f"there is no {plan.canary.bug!r}{did_you_mean(plan.canary.bug, bugs.names())}")
+            Problem("canary", "bug", f"unknown bug {plan.canary.bug!r}{did_you_mean(plan.canary.bug, bugs.names())}")
         )
     return problems
 
@@ -714,13 +717,13 @@ def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Probl
     if not _NAME.fullmatch(target.name):
         problems.append(Problem(table, "name", f"{target.name!r} is not {_A_NAME}"))
     if not target.servers:
-        problems.append(Problem(table, "servers", "give at least one size"))
+        problems.append(Problem(table, "servers", "list at least one cluster size"))
     if target.expect not in (PASSED, VIOLATION):
-        problems.append(Problem(table, "expect", f"{PASSED!r} or {VIOLATION!r}, not {target.expect!r}"))
+        problems.append(Problem(table, "expect", f"must be {PASSED!r} or {VIOLATION!r}, not {target.expect!r}"))
     return [
         *problems,
         *(
-            Problem(table, "fault_sets", f"there is no {m!r}{did_you_mean(m, plan.fault_sets)}")
+            Problem(table, "fault_sets", f"unknown fault set {m!r}{did_you_mean(m, plan.fault_sets)}")
             for m in target.fault_sets
             if m not in plan.fault_sets
         ),
@@ -738,16 +741,18 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
             continue
         if not spec.provisioned:
             problems += [
-                Problem("hosts", "ensembles", f"{name} is in two of them") for name in spec.names if name in seen
+                Problem("hosts", "ensembles", f"host {name} appears in more than one entry")
+                for name in spec.names
+                if name in seen
             ]
             seen += spec.names
         if not any(runs_on(plan, target, ensemble) for target in plan.targets):
-            problems.append(Problem("hosts", "ensembles", f"{ensemble!r} is too small for every target"))
+            problems.append(Problem("hosts", "ensembles", f"{ensemble!r} does not have enough hosts for any target"))
     problems += [
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
     problems += [
-        Problem("hosts", "unsupported_faults", f"there is no {fault_type!r}{fault_type_hint(fault_type)}")
+        Problem("hosts", "unsupported_faults", f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
         for fault_type in plan.hosts.unsupported_faults
         if fault_type not in FAULT_TYPES
     ]

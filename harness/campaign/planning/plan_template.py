@@ -11,11 +11,11 @@ from onethrone.harness.common.toml import Document
 _LISTED_MAX = 7
 """Maximum number of targets that get a line each."""
 _COMMENTS = {
-    "name": "its folder is results/<name>/<UTC time>/",
-    "seed": "the first seed; change it to get other faults",
-    "ensembles": 'hosts made here, or your own: ["n1,n2,n3"], with ssh_config and allowed',
-    "system": "with settings: { NAME = { KEY = VALUE } }",
-    "servers": "sizes of the cluster, in turns",
+    "name": "results are saved in results/<name>/<UTC time>/",
+    "seed": "the first seed; change it to get different faults",
+    "ensembles": 'local test hosts; for your own, use ["n1,n2,n3"] and set ssh_config and allowed',
+    "system": "to change its settings: { NAME = { KEY = VALUE } }",
+    "servers": "cluster sizes, tested in rotation",
 }
 
 
@@ -24,7 +24,7 @@ def short_plan(document: Document, path: str) -> str:
     keys, tables = dict(document), []
     if len(keys["targets"]) == 1:
         tables = ["", "[hosts]", *_lines(keys.pop("hosts")), "", "[[targets]]", *_lines(keys.pop("targets")[0])]
-    heading = f"# Run it with `onethrone campaign {json.dumps(path)[1:-1]}`.  docs/campaigns.md has the other keys."
+    heading = f"# Run it with `onethrone campaign {json.dumps(path)[1:-1]}`. See docs/campaigns.md for all keys."
     return "\n".join([heading, *_lines(keys), *tables, ""])
 
 
@@ -49,42 +49,42 @@ def _inline(value: Any) -> str:
 
 
 TEMPLATE = """\
-# A campaign on Onethrone's own server.  You may leave out any key: this file shows the defaults.
-# To test your system instead, name it under [[targets]], or write a short plan: onethrone campaign --init --system NAME
+# A campaign that tests Onethrone's built-in server. Every key is optional, and this file shows the defaults.
+# To test your system instead, set it in [[targets]], or create a short plan: onethrone campaign --init --system NAME
 #   onethrone campaign {path} --for 8h
 #   onethrone campaign --resume
 
-name = "campaign"             # the campaign's folder is results/<name>/<UTC time>/
-seed = 0                      # the first seed; runs and searches take the next ones
+name = "campaign"             # results are saved in results/<name>/<UTC time>/
+seed = 0                      # the first seed; each run uses the next one
 length = "8h"                 # --for overrides it
-heal_after_s = 30.0           # how long a host keeps its faults after it loses contact with its run
-# low_thresholds = false      # of snapshots and batches, if the system states any; by default, in half of the runs
-report_s = 60.0               # seconds between two versions of the report
-fail_on_reported_errors = false  # true: errors that the servers report make the campaign invalid
+heal_after_s = 30.0           # a host undoes its faults after this many seconds without contact with its run
+# low_thresholds = false      # lower the system's snapshot and batch thresholds; by default, half of the runs do
+report_s = 60.0               # seconds between updates of the report
+fail_on_reported_errors = false  # if true, errors logged by the servers fail the campaign
 
-[hosts]                       # runs on hosts
-ensembles = ["lab:5"]         # side by side: "lab:N" makes N hosts here, "n1,n2,n3" are your own; []: no runs on hosts
-# jobs = 4                    # labs side by side; by default, as many as this machine carries
+[hosts]                       # where the runs take place
+ensembles = ["lab:5"]         # host groups that run in parallel: "lab:N" for N local test hosts, or "n1,n2,n3"
+# jobs = 4                    # labs that run in parallel; by default, as many as this machine can handle
 ssh_config = ""               # the OpenSSH config for your own hosts
-allowed = []                  # your own hosts that faults may hit: all that "ensembles" names, or nothing runs there
-never = []                    # of these, hosts on which no fault does anything
-# max_down = 1                # no fault starts that would leave more servers down; by default, no limit
-network = ""                  # where they reach each other, as in "10.99.0.0/24"; "": found by trying
-addresses = {{}}                # or one for each host, as in {{ n1 = "10.99.0.1" }}
-ssh = "paramiko"              # "openssh": connect with the system's `ssh`, which obeys every line of its config
+allowed = []                  # your hosts on which faults are allowed; must include every host in "ensembles"
+never = []                    # hosts that faults must never affect
+# max_down = 1                # maximum number of servers down at once; by default, no limit
+network = ""                  # the network between the hosts, such as "10.99.0.0/24"; "" detects it
+addresses = {{}}                # or set the address of each host, such as {{ n1 = "10.99.0.1" }}
+ssh = "paramiko"              # "openssh" connects with the `ssh` command, which supports every config option
 directory = "/var/lib/onethrone"
 
-[fault_sets]                  # the kinds of fault to draw (docs/faults.md)
-all = []                      # every kind that the hosts can do
-# crashes = ["kill", "stop"]  # a set has only the scenarios that its kinds allow
+[fault_sets]                  # named lists of fault types to pick from (see docs/faults.md)
+all = []                      # an empty list selects every fault type that the hosts support
+# crashes = ["kill", "stop"]  # runs use only the scenarios that these fault types allow
 
-[[targets]]                   # a system under test; each run takes one target, one size, one fault set
+[[targets]]                   # a system under test; each run uses one target, one cluster size and one fault set
 name = "plain"
-share = 1                     # how often, relative to the shares of other targets
+share = 1                     # how often this target runs, relative to the other targets
 servers = [5, 3]
-fault_sets = []               # [] is all of them
+fault_sets = []               # [] selects all fault sets
 
-[targets.system.onethrone]    # as in the plan of a run; or, with the system's own defaults: system = "onethrone"
+[targets.system.onethrone]    # the system's settings; to use its defaults, write system = "onethrone"
 tick_ms = 500
 init_limit = 4
 sync_limit = 2
@@ -95,49 +95,49 @@ max_notification_interval_ms = 1000
 # servers = [5]
 # system = {{ onethrone = {{ tick_ms = 300 }} }}
 # ensemble = {{ observers = ["n5"] }}
-# workload = {{ workers = 3, rate_per_s = 50.0 }}             # what clients do; the rate of all together
-# deadlines = {{ convergence_s = 0.0, stepping_down_s = 0.0 }}   # seconds; 0 keeps the system's own deadline
+# workload = {{ workers = 3, rate_per_s = 50.0 }}             # client load; the rate is the total for all clients
+# deadlines = {{ convergence_s = 0.0, stepping_down_s = 0.0 }}   # seconds; 0 uses the system's default
 #
-# [[targets]]                                                  # a planted bug, to test the harness itself
+# [[targets]]                                                  # a planted bug, to test Onethrone itself
 # name = "planted"
 # ensemble = {{ bug = "half-quorum" }}
-# expect = "violation"                                        # finding it does not make the campaign invalid
+# expect = "violation"                                        # finding the bug does not fail the campaign
 #
 # [[targets]]
-# system = "zookeeper"                                        # any other system runs on hosts only
-# limit_s = 600.0                                             # the length of its runs, in place of that in [time]
+# system = "zookeeper"                                        # a real system; see docs/systems.md
+# limit_s = 600.0                                             # the length of its runs; overrides [time] limit_s
 
-[time]                        # of a run on hosts
-# limit_s = 120.0             # warm-up, faults and recovery; by default 120, or what the system's bounds need
-# speedup = 10                # of each target's fast twin; 1: no twins; by default, what each system allows
-# start_timeout_s = 300.0     # for a slow boot; by default as long as health checks allow, and at least 60
+[time]                        # timing of each run
+# limit_s = 120.0             # warm-up, faults and recovery; by default 120, or what the system's deadlines require
+# speedup = 10                # also run with timeouts divided by this (1: off); by default, each system's maximum
+# start_timeout_s = 300.0     # time allowed for boot; by default what the health checks allow, and at least 60
 collect_s = 60.0
 
-[canary]                      # a planted bug; until it is detected, the verdict is unknown at best
+[canary]                      # a self-test; the campaign cannot pass until it has found this planted bug
 bug = "half-quorum"
-every = 100                   # runs on hosts between two canaries
+every = 100                   # runs between two self-tests
 
-[shrink]                      # the first of each failure of a real system is run again and shrunk on its hosts
-share = 0.5                   # of the campaign's length, for all failures together; 0: never
-limit_s = 1800.0              # for each failure
+[shrink]                      # each new failure of a real system is reproduced and shrunk on its hosts
+share = 0.5                   # maximum fraction of the campaign's length spent on shrinking; 0 disables it
+limit_s = 1800.0              # maximum time per failure
 
-[deadlines]                   # seconds after which a process is stopped, and its history judged
-hosts_s = 180.0               # to make, check and connect the hosts
-slack_s = 60.0                # beyond the planned length of a run
+[deadlines]                   # seconds after which a stuck process is stopped; its history is still checked
+hosts_s = 180.0               # to create the hosts, connect to them and inspect them
+slack_s = 60.0                # extra time on top of the planned length of a run
 end_s = 60.0                  # from SIGTERM to SIGKILL
 check_s = 600.0
 replay_s = 600.0
 shrink_s = 600.0
 
 [notify]                      # a webhook (docs/campaigns.md)
-url = ""                      # "": none; "$NAME": from the environment
+url = ""                      # "" disables it; "$NAME" reads the URL from an environment variable
 on = ["first-failure", "end"]
 
 [budget]
-disk_mb = 20000.0             # for everything that the campaign keeps
-free_mb = 1000.0              # to leave free on the disk
+disk_mb = 20000.0             # maximum size of the campaign's results
+free_mb = 1000.0              # disk space to leave free
 
-[retention]                   # runs that the report points to are always kept
-passing = 40                  # passing runs on hosts to keep, compressed
-failing = 10                  # whole runs on hosts to keep for each failure, and of unknown runs
+[retention]                   # runs that the report links to are always kept
+passing = 40                  # passing runs to keep (compressed)
+failing = 10                  # complete runs to keep per distinct failure, and per kind of inconclusive run
 """

@@ -98,7 +98,7 @@ class _Link:
             digest = b""
         if digest != self._digest:
             self.submit(self.dismiss(worker, session))
-            raise _Unusable("it has another version of Onethrone, or none; install the same there")
+            raise _Unusable("Onethrone is missing on the worker, or is a different version; install this version there")
         async with self._kits:
             return await self.call(worker, session, self._kit, START_S + len(self._kit) / KIT_BYTES_PER_S)
 
@@ -144,7 +144,7 @@ class RemoteJob:
             self._save(finished)
         except (OSError, UsageError) as error:
             shutil.rmtree(self._folder, ignore_errors=True)
-            raise JobLost(f"its folder could not be saved here: {error}") from None
+            raise JobLost(f"the run's files could not be saved on this machine: {error}") from None
         self.why = finished.why
         return finished.code
 
@@ -173,7 +173,7 @@ class RemoteJob:
 
     def kill(self) -> None:
         """This ends all jobs on its machine."""
-        self._machine.give_up("it was killed")
+        self._machine.give_up("the run was killed")
 
 
 class Machine:
@@ -199,7 +199,7 @@ class Machine:
     def run(self, folder: Path, run: Plan, length_s: float) -> RemoteJob:
         job = RemoteJob(self, folder, run)
         if not self._session:
-            job.finished = Finished(folder.name, lost=self._problem or "it is gone")
+            job.finished = Finished(folder.name, lost=self._problem or "the worker is gone")
             return job
         inputs = [
             folder / SPEC,
@@ -303,10 +303,10 @@ class Machines:
         error = listing.exception()
         if bool(error) != self._is_unreachable:
             self._is_unreachable = bool(error)
-            self._on_change(f"the cluster at {self._scheduler}", _describe(error) if error else "")
+            self._on_change(f"the Dask cluster at {self._scheduler}", _describe(error) if error else "")
         names = set() if error else set(listing.result())
         for name in self._machines.keys() - names:
-            self._machines.pop(name).lose("its scheduler is out of reach" if error else "it has left the cluster")
+            self._machines.pop(name).lose("the scheduler is unreachable" if error else "the worker left the cluster")
         for name in sorted(names - self._machines.keys()):
             self._machines[name] = Machine(link, name, functools.partial(self._on_change, name))
 
@@ -325,7 +325,7 @@ def _one_line(text: str) -> str:
 
 def _describe(error: BaseException) -> str:
     if isinstance(error, TimeoutError):
-        return "it does not answer"
+        return "it is not responding"
     if isinstance(error, OSError):
-        return "the connection to it is lost"
+        return "the connection was lost"
     return str(error) or type(error).__name__

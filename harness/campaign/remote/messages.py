@@ -35,7 +35,7 @@ class File(msgspec.Struct, array_like=True):
         except zlib.error:
             content = b""
         if not stream.eof:
-            raise OSError(errno.EBADMSG, "a file is damaged or too large")
+            raise OSError(errno.EBADMSG, "a transferred file is corrupted or too large")
         return content
 
 
@@ -109,7 +109,7 @@ def unpack(files: Files, folder: Path) -> None:
     for name, file in files.items():
         path = Path(os.fsdecode(name))
         if path.is_absolute() or ".." in path.parts or not path.parts or b"\0" in name:
-            raise OSError(errno.EBADMSG, f"{name!r} is no name below its folder")
+            raise OSError(errno.EBADMSG, f"{name!r} is not a valid path inside the target folder")
         paths[folder / path] = file
     for directory in {path if stat.S_ISDIR(file.mode) else path.parent for path, file in paths.items()}:
         directory.mkdir(parents=True, exist_ok=True)

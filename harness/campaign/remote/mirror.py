@@ -80,9 +80,10 @@ def needed_files(plan: CampaignPlan) -> dict[Path, bool]:
     sizes = {path: path.stat().st_size for path in needed if os.path.isfile(path)}
     if (size := sum(sizes.values())) > BYTES_MAX:
         raise UsageError(
-            f"--scheduler: each worker would get {size >> 20} MB of your files, and {BYTES_MAX >> 20} MB is the most; "
-            f"the largest is {max(sizes, key=sizes.__getitem__)}",
-            remedy="Install the program on each machine, in place of uploading it.",
+            f"--scheduler: each worker would receive {size >> 20} MB of your files, "
+            f"but the limit is {BYTES_MAX >> 20} MB; "
+            f"the largest file is {max(sizes, key=sizes.__getitem__)}",
+            remedy="Install the program on each machine instead of uploading it.",
         )
     return needed
 
@@ -194,7 +195,7 @@ class Mirror:
         for path in sorted(sizes, key=lambda path: (is_log[path], sizes[path])):
             name = path.relative_to(folder)
             if (room := room - sizes[path]) < 0:
-                left_out.append(f"onethrone: {name} was too large to be sent from its worker\n")
+                left_out.append(f"onethrone: {name} was too large to transfer from the worker\n")
             else:
                 packed[bytes(name)] = File.of(path.read_bytes() if is_log[path] else self._unrooted(path))
         if left_out:

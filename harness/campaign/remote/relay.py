@@ -40,7 +40,7 @@ async def call_runner(campaign: str, session: str, message: bytes | None) -> byt
     """The runner's reply.  With None it is dismissed instead.  Raises RuntimeError if it is gone."""
     its_session, process = _runners.get(campaign, ("", None))
     if process is None or its_session != session or process.returncode is not None:
-        raise RuntimeError("the campaign's process there has ended")
+        raise RuntimeError("the campaign's process on the worker has exited")
     if message is None:
         _stop(process)
         await process.wait()
@@ -59,7 +59,7 @@ async def _receive(process: Process) -> bytes:
     try:
         return await process.stdout.readexactly(int.from_bytes(await process.stdout.readexactly(HEADER_BYTES)))
     except asyncio.IncompleteReadError:
-        raise RuntimeError("the campaign's process there has ended; see the worker's log") from None
+        raise RuntimeError("the campaign's process on the worker has exited; see the worker's log") from None
 
 
 def _stop(process: Process) -> None:

@@ -115,7 +115,9 @@ class JobRunner:
         self._plan = _decode(text, CampaignPlan)
         for path in uploads_of(self._plan):
             if not path.is_relative_to(root):
-                raise UsageError(f"it cannot be sent {path}", remedy="Name that file relative to the system's file.")
+                raise UsageError(
+                    f"{path} cannot be sent to the worker", remedy="Use a path relative to the system file."
+                )
         self._launcher, self._pool = Launcher(self._campaign, self._plan), Pool(self._plan.hosts.jobs)
         self._jobs: dict[str, _Job] = {}
         self._finished: list[Finished] = []
@@ -134,7 +136,7 @@ class JobRunner:
         finished, self._finished = self._finished, []
         free_mb, least_mb = shutil.disk_usage(self._root).free / MB, self._plan.budget.free_mb
         if free_mb < least_mb:
-            return Reply(finished, problem=f"its folder for temporary files has less than {least_mb:g} MB free")
+            return Reply(finished, problem=f"the worker's temporary folder has less than {least_mb:g} MB free")
         has_room = self._pool.has_room(len(self._jobs)) and self._check_at is None
         return Reply(finished, has_room, self._problem.replace(str(self._root), ""))
 
@@ -146,7 +148,7 @@ class JobRunner:
             self._jobs[order.id] = _Job(self._launcher.run(folder, run, order.length_s))
             self._pool.started()
         except (OSError, UsageError) as error:
-            self._hand_back(folder, f"it could not be started: {error}")
+            self._hand_back(folder, f"the run could not be started: {error}")
 
     def poll(self) -> None:
         self._poll_check()
@@ -156,7 +158,7 @@ class JobRunner:
                 try:
                     self._on_exit(job, folder, code)
                 except OSError as error:
-                    self._hand_back(folder, f"its files could not be written or read: {error.strerror}")
+                    self._hand_back(folder, f"the run's files could not be read or written: {error.strerror}")
 
     def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
         if job.ending is None:
@@ -204,9 +206,9 @@ class JobRunner:
             try:
                 folder.mkdir(exist_ok=True)
                 self._check = ChildProcess(["check", str(self._campaign)], folder, plan.deadlines.end_s)
-                self._check.allow(CHECK_S * len(plan.targets) * len(plan.hosts.ensembles), "checking its labs")
+                self._check.allow(CHECK_S * len(plan.targets) * len(plan.hosts.ensembles), "checking the worker's labs")
             except OSError as error:
-                self._back_off(f"its labs could not be checked: {error.strerror}")
+                self._back_off(f"the worker's labs could not be checked: {error.strerror}")
 
 
 def check(campaign: Path) -> int:
@@ -217,12 +219,14 @@ def check(campaign: Path) -> int:
         plan = lab_plan(_decode((campaign / PLAN).read_text(encoding="utf-8"), CampaignPlan))
         for fault_type, why in host_check.check(plan, lambda _: None).items():
             if fault_type not in plan.hosts.unsupported_faults:
-                raise UsageError(why, remedy="To leave that kind out everywhere, add it to [hosts] unsupported_faults.")
+                raise UsageError(
+                    why, remedy="To skip this fault type on all workers, add it to [hosts] unsupported_faults."
+                )
         host_check.start_systems(plan, campaign / "check", lambda _: None)
     except (UsageError, HarnessError) as error:
         problem = str(error)
     except OSError as error:
-        problem = f"its labs cannot be made: {error.filename}: {error.strerror}"
+        problem = f"the worker cannot create labs: {error.filename}: {error.strerror}"
     else:
         return 0
     print(" ".join(problem.split()), file=sys.stderr)

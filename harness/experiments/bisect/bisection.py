@@ -64,7 +64,7 @@ class BisectAnswer(NamedTuple):
         """`sure` as a sentence; empty if there is no change."""
         if self.sure is None:
             return ""
-        return f"A bad release would have failed one of its runs with a probability of {100 * self.sure:.0f} %"
+        return f"A bad release had a {100 * self.sure:.0f} % chance of failing at least one of its runs"
 
 
 class Bisection(msgspec.Struct, kw_only=True):
@@ -122,7 +122,7 @@ class Bisection(msgspec.Struct, kw_only=True):
             decided = [
                 f"{r.version} is {s}" for r, s in zip(self.releases, states, strict=True) if s in ("bad", "good")
             ]
-            return BisectAnswer(f"No single release made the difference: {', '.join(decided)}")
+            return BisectAnswer(f"No single release explains the results: {', '.join(decided)}")
         if not transitions:
             return BisectAnswer(self._unchanged(states))
         (before, after), fixed = transitions[0], states[transitions[0].before] == "bad"
@@ -132,19 +132,20 @@ class Bisection(msgspec.Struct, kw_only=True):
         if after - before > 1:
             between = ", ".join(release.version for release in self.releases[before + 1 : after])
             return BisectAnswer(
-                f"The {kind} release is {new}, or one before it: nothing is known of {between}", sure=sure
+                f"The {kind} release is {new} or an earlier one, because the results for {between} are inconclusive",
+                sure=sure,
             )
-        behavior = "breaks" if fixed else "holds"
+        behavior = "is violated" if fixed else "holds"
         return BisectAnswer(
             f"{self.system} {new} is the {kind} release: {self.guarantee} {behavior} up to {old}", new, kind, sure
         )
 
     def _unchanged(self, states: Sequence[State]) -> str:
         if "bad" in states:
-            return f"No change: {self.guarantee} breaks in every release that was tried and judged"
+            return f"No change found: every release with a conclusive result violates {self.guarantee}"
         if "good" in states:
-            return f"No change: {self.guarantee} holds in every release that was tried and judged"
-        return "No release could be judged"
+            return f"No change found: {self.guarantee} holds in every release with a conclusive result"
+        return "No release gave a conclusive result"
 
     def _confidence(self, good: Release) -> float:
         bad = [release for release in self.releases if self.state(release) == "bad"]
@@ -165,9 +166,11 @@ def load(folder: Path) -> Bisection:
     try:
         return msgspec.json.decode(files.read_saved(file), type=Bisection)
     except OSError as error:
-        raise UsageError(f"{file}: there is no bisection to resume: {error.strerror}") from None
+        raise UsageError(f"{file}: cannot resume the bisection: {error.strerror}") from None
     except JSON_ERRORS as error:
-        raise UsageError(f"{file}: it is damaged, so start a new bisection: {describe_json_error(error)}") from None
+        raise UsageError(
+            f"{file}: the file is corrupt, so start a new bisection: {describe_json_error(error)}"
+        ) from None
 
 
 def rows(bisection: Bisection) -> list[Row]:
@@ -175,7 +178,9 @@ def rows(bisection: Bisection) -> list[Row]:
     tried: dict[State, list[Release]] = {"bad": [], "good": [], "unknown": [], "untried": []}
     for release in bisection.releases:
         tried[bisection.state(release)].append(release)
-    bad = (f"{each.version} ({each.count('violated')} of {plural(len(each.runs), 'run')})" for each in tried["bad"])
+    bad = (
+        f"{each.version} (failed {each.count('violated')} of {plural(len(each.runs), 'run')})" for each in tried["bad"]
+    )
     good = (
         f"{', '.join(release.version for release in tried['good'])} ({plural(bisection.runs_per_release, 'run')} each)"
     )
@@ -183,6 +188,9 @@ def rows(bisection: Bisection) -> list[Row]:
     return [
         ("Bad", ", ".join(bad)),
         ("Good", good if tried["good"] else ""),
-        ("Unknown", [f"{release.version}: {release.why_unknown}" for release in tried["unknown"]]),
-        ("Confidence", "" if sure is None else f"{100 * sure:.0f} % that a bad release would have failed"),
+        ("No result", [f"{release.version}: {release.why_unknown}" for release in tried["unknown"]]),
+        (
+            "Confidence",
+            "" if sure is None else f"{100 * sure:.0f} % chance that a bad release would have failed at least one run",
+        ),
     ]

@@ -23,6 +23,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.common.progress import Progress, Work
 from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun
+from onethrone.harness.experiments.bisect.search import STATE_NAMES
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
@@ -70,9 +71,9 @@ class BisectRunner:
                     self._try(release, work)
                 except (UnavailableProgram, NoWorkReported) as error:
                     release.skipped = error.brief if isinstance(error, NoWorkReported) else error.message
-                    self._log(f"{release.version} is skipped: {release.skipped}")
+                    self._log(f"skipping {release.version}: {release.skipped}")
                     self._update()
-                self._progress.announce(f"{release.version} is {self.bisection.state(release)}")
+                self._progress.announce(f"{release.version} is {STATE_NAMES[self.bisection.state(release)]}")
         return self.bisection
 
     def _try(self, release: Release, work: Work) -> None:
@@ -117,11 +118,11 @@ class BisectRunner:
 
     def _log_run(self, release: Release, *, is_counted: bool) -> None:
         if not is_counted:
-            self._log(f"{release.version}: a run was starved, and is repeated")
+            self._log(f"{release.version}: repeating a run in which the hosts were short of CPU time")
             return
-        messages = {"violated": f"{self.bisection.guarantee} is broken", "held": f"{self.bisection.guarantee} holds"}
+        messages = {"violated": f"{self.bisection.guarantee} was violated", "held": f"{self.bisection.guarantee} held"}
         number, last = f"run {len(release.runs)} of {self.bisection.runs_per_release}", release.runs[-1]
-        self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'unknown: {last.summary}')}")
+        self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'inconclusive: {last.summary}')}")
 
     def _runs_of(self, release: Release) -> Iterator[ReleaseRun]:
         """Those that count."""
@@ -159,6 +160,7 @@ def render(bisection: Bisection) -> str:
         {
             "bisection": bisection,
             "answer": bisection.answer(),
+            "state_names": STATE_NAMES,
             "complete": bisection.next() is None,
             "rows": list(zip(bisection.releases, bisection.states, strict=True)),
         }

@@ -26,6 +26,8 @@ from itertools import pairwise
 from typing import Literal, NamedTuple
 
 State = Literal["bad", "good", "unknown", "untried"]
+STATE_NAMES: dict[State, str] = {"bad": "bad", "good": "good", "unknown": "inconclusive", "untried": "not tested"}
+"""How each state is shown to the user. `bisect.json` stores the keys."""
 
 
 class Change(NamedTuple):

@@ -34,26 +34,32 @@ def select_releases(text: str, released: Sequence[str]) -> list[str]:
         named = [first.strip() or released[0], last.strip() or released[-1]]
     for version in named:
         if version not in released:
-            raise UsageError(f"there is no release {version!r}{did_you_mean(version, released)}")
+            raise UsageError(f"unknown release {version!r}{did_you_mean(version, released)}")
     if dots and released.index(named[0]) > released.index(named[1]):
-        raise UsageError(f"{named[0]} is newer than {named[1]}: give the older release first")
+        raise UsageError(f"{named[0]} is newer than {named[1]}; put the older release first")
     requested = released[released.index(named[0]) : released.index(named[1]) + 1] if dots else named
     selected = [version for version in released if version in requested]
     if dots and not last.strip() and len(selected) < 2:
-        raise UsageError(f"{named[0]} is the newest release; to find the one that brought the bug, give ..{named[0]}")
+        raise UsageError(
+            f"{named[0]} is the newest release; to find the release that introduced the bug, use ..{named[0]}"
+        )
     if len(selected) < 2:
-        raise UsageError(f"{text!r} is one release; give two or more, as in 0.3.11,0.3.17")
+        raise UsageError(f"{text!r} selects only one release; list at least two, such as 0.3.11,0.3.17")
     return selected
 
 
 def parse_versions(text: str) -> list[str]:
     """The versions for an install command, in the order given.  Raises UsageError."""
     if ".." in text:
-        raise UsageError("--install needs a list of versions, oldest first, as in 3.8.4,3.9.2,3.9.3")
+        raise UsageError(
+            "--install needs a list of versions instead of a range, oldest first, such as 3.8.4,3.9.2,3.9.3"
+        )
     named = list(dict.fromkeys(word.strip() for word in text.split(",")))
     for version in named:
         if not _VERSION.fullmatch(version):
-            raise UsageError(f"{version!r} is not a version: use up to 40 letters, digits, dots, dashes or underscores")
+            raise UsageError(
+                f"{version!r} is not a valid version; use up to 40 letters, digits, dots, dashes or underscores"
+            )
     return select_releases(text, named)
 
 

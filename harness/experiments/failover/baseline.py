@@ -53,21 +53,27 @@ class Baseline(NamedTuple):
         rows = [row for row in self.failover.rows if row.fault == fault]
         if not rows:
             raise UsageError(
-                f"it has no {fault}",
+                f"the baseline has no results for the fault {fault}",
                 where="--baseline",
-                remedy=f"Compare what it has: --faults {','.join(self.failover.faults)}",
+                remedy=f"Measure the same faults as the baseline: --faults {','.join(self.failover.faults)}",
             )
         alike = [row for row in rows if _name(row.system) == _name(system)]
         same = [row for row in alike if row.system == system] or alike
         if len(same) != 1:
-            raise UsageError(f"it has no {system}; it has: {', '.join(self.failover.systems)}", where="--baseline")
+            raise UsageError(
+                f"the baseline has no results for {system}; it covers: {', '.join(self.failover.systems)}",
+                where="--baseline",
+            )
         if same[0].servers != servers:
-            raise UsageError(f"its {same[0].system} has {same[0].servers} servers, not {servers}", where="--baseline")
+            raise UsageError(
+                f"the baseline measured {same[0].system} with {same[0].servers} servers, not {servers}",
+                where="--baseline",
+            )
         if not sample(same[0].rounds, "failures"):
             raise UsageError(
-                f"it has no measured round of {same[0].system} with {fault}",
+                f"the baseline has no completed rounds for {same[0].system} with the fault {fault}",
                 where="--baseline",
-                remedy="Finish that measurement with --resume, or measure it again.",
+                remedy="Finish the baseline measurement with --resume, or measure it again.",
             )
         return same[0]
 

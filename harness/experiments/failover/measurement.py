@@ -139,8 +139,8 @@ class Measurement:
                 break  # a broken promise is an answer, and may be the reason
             if fruitless == FRUITLESS_MAX:
                 raise HarnessError(
-                    f"{FRUITLESS_MAX} runs of each system, one after the other, added no round",
-                    remedy=f"Look at them in {self.folder / 'runs'}.",
+                    f"{FRUITLESS_MAX} consecutive runs of each system produced no usable round",
+                    remedy=f"Inspect the runs in {self.folder / 'runs'}.",
                 )
         return failover
 
@@ -172,14 +172,14 @@ class Measurement:
     def _run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> tuple[Plan, Schedule]:
         plan, schedule = schedules.run_of(measured.plan, missing, len(self._records(measured)) + 1)
         left = self._time_left(schedule.duration_s / len(schedule.faults))
-        self._progress.announce(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
+        self._progress.announce(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go ({left} overall)")
         return plan, schedule
 
     def _probe(
         self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float
     ) -> tuple[Plan, Schedule]:
         sizes = ", ".join(tolerance_report.phrase(fault, size) for fault, size in dict.fromkeys(probes))
-        self._progress.announce(f"{measured.system}: searching for its tolerance; in all, {self._time_left(0.0)}")
+        self._progress.announce(f"{measured.system}: measuring fault tolerance ({self._time_left(0.0)} overall)")
         self._progress.log(f"{measured.system}: trying {sizes}")
         return schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
 
@@ -188,12 +188,12 @@ class Measurement:
         self._add_time(system)
         try:
             if (record := ended.result()).failure:
-                self._progress.announce(f"the harness failed in a run of {system}: {record.error}")
+                self._progress.announce(f"Onethrone could not finish a run of {system}: {record.error}")
         except UnsupportedFaults as error:
             if not set(error.reasons) & set(self._plan.sized_faults):  # a fault that is timed must be possible
                 raise
             for fault, why in error.reasons.items():
-                self._progress.announce(f"{system}: {fault} is not measured, because {why}")
+                self._progress.announce(f"{system}: skipping {fault}, because {why}")
                 self._impossible[system, fault] = why
         self._write()
 
@@ -220,7 +220,7 @@ class Measurement:
                 try:
                     self._read[path] = read_rounds(path)
                 except HistoryError as error:  # its folder was removed, or is damaged
-                    self._progress.log(f"a run without rounds: {error}")
+                    self._progress.log(f"ignoring a run whose history cannot be read: {error}")
                     self._read[path] = RunRounds({})
         return [self._read[path] for path in paths]
 

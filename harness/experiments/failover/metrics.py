@@ -174,7 +174,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
         """A sentence if runs shared the machine; otherwise empty."""
         if self.side_by_side <= 1:
             return ""
-        return f"Up to {self.side_by_side} systems ran side by side (--jobs), which may have lengthened these times."
+        return f"Up to {self.side_by_side} systems ran in parallel (--jobs), which may have inflated these times."
 
     @property
     def valid(self) -> Valid:
@@ -248,8 +248,8 @@ def load(path: Path, where: str = "") -> Failover:
     except OSError as error:
         reason = error.strerror or "cannot be read"
     except JSON_ERRORS as error:
-        reason = f"this is not a {FILE}, or it is damaged: {describe_json_error(error)}"
-    raise UsageError(f"{file}: {reason}", where=where, remedy=f"`onethrone failover` writes a {FILE}.")
+        reason = f"this is not a valid {FILE} file: {describe_json_error(error)}"
+    raise UsageError(f"{file}: {reason}", where=where, remedy=f"Use the {FILE} that `onethrone failover` wrote.")
 
 
 def decode(text: bytes) -> Failover:

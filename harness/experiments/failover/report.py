@@ -32,9 +32,9 @@ from onethrone.nemesis.grudges import SHAPES
 NAMES: dict[Metric, str] = {
     "without_leader": "without a leader",
     "without_writes": "without writes",
-    "lease_failover": "until a takeover",
-    "overlap": "two act at once",
-    "failures": "rounds without a leader in time",
+    "lease_failover": "until failover",
+    "overlap": "with two leaders",
+    "failures": "rounds that missed the failover deadline",
 }
 
 IMPACT_CHARS_MAX = 120
@@ -42,25 +42,29 @@ IN_TITLE = ("version", "sha256")
 """Settings that the title already covers."""
 
 _OUTCOMES: dict[Outcome, str] = {
-    "no leader": "without a leader in time",
-    "not verified": "whose fault was not verified",
-    "starved": "on overloaded hosts, left out",
-    "contested": "in which two were already acting, left out",
-    "unknown": "unknown, repeated",
+    "no leader": "missed the failover deadline",
+    "not verified": "in which the fault could not be verified",
+    "starved": "excluded because the hosts were overloaded",
+    "contested": "excluded because two candidates were already working as leader",
+    "unknown": "repeated because the result was inconclusive",
 }
 
 
 def headline(failover: Failover) -> str:
     """The answer in one sentence."""
     if failover.violated:
-        return f"Invalid: {plural(len(failover.violated), 'run')} broke a promise"
+        return f"FAILED: {plural(len(failover.violated), 'run')} violated a guarantee"
     if failover.remaining:
         return f"{plural(failover.remaining, 'round is', 'rounds are')} still to be measured"
     if failover.compared is not None:
         worse, few = failover.compared.count("worse"), failover.compared.count("too few rounds")
         if worse:
-            return f"{worse} of {plural(len(failover.compared.samples), 'sample')} got worse since the baseline"
-        return f"{plural(few, 'sample has', 'samples have')} too few rounds to decide" if few else "Nothing got worse"
+            return f"{worse} of {plural(len(failover.compared.samples), 'measurement')} got worse than the baseline"
+        return (
+            f"{plural(few, 'measurement has', 'measurements have')} too few rounds for a comparison with the baseline"
+            if few
+            else "Nothing got worse than the baseline"
+        )
     return tolerance_report.headline(failover) if failover.tolerances else _slowest(failover)
 
 
@@ -68,9 +72,9 @@ def _slowest(failover: Failover) -> str:
     main = _main_times(failover)
     medians = [(times.median_ms, row.system, row.fault, metric) for row, metric, times in main if times]
     if not medians:
-        return f"No time {NAMES[main[0][1] if main else 'without_leader']} could be measured"
+        return f"The time {NAMES[main[0][1] if main else 'without_leader']} could not be measured"
     slowest, system, fault, metric = max(medians)
-    return f"The longest median time {NAMES[metric]} is {duration(slowest)}: {system}, {fault}"
+    return f"The longest median time {NAMES[metric]} is {duration(slowest)} ({system}, {fault})"
 
 
 def systems(failover: Failover) -> dict[str, str]:
@@ -84,13 +88,15 @@ def systems(failover: Failover) -> dict[str, str]:
 
 
 def notes(row: FailoverRow) -> str:
-    """What is special about the rounds of a row: "leader kept in 3 rounds; 1 round without a leader in time"."""
-    leader_kept = [f"leader kept in {plural(row.leader_kept, 'round')}"] if row.leader_kept else []
+    """Summarizes the unusual rounds of a row: "no leader change in 3 rounds; 1 round missed the failover deadline"."""
+    leader_kept = [f"no leader change in {plural(row.leader_kept, 'round')}"] if row.leader_kept else []
     others = [
         f"{plural(row.counts[outcome], 'round')} {text}" for outcome, text in _OUTCOMES.items() if outcome in row.counts
     ]
     overlaps = sum(map(bool, sample(row.rounds, "overlap")))
-    return "; ".join(([f"overlap in {plural(overlaps, 'round')}"] if overlaps else []) + leader_kept + others)
+    return "; ".join(
+        ([f"two leaders at once in {plural(overlaps, 'round')}"] if overlaps else []) + leader_kept + others
+    )
 
 
 def change(sample: Comparison) -> str:
@@ -109,7 +115,7 @@ def ending(failover: Failover, folder: Path) -> str:
     more += ["--tolerance", durations.notation(2 * failover.budget_s)] if failover.tolerances else []
     command = ["check", str(folder / failover.violated[0].run)] if failover.violated else more
     rows: list[Row] = [
-        ("Broken", [truncate(run.summary, IMPACT_CHARS_MAX) for run in failover.violated[:1]]),
+        ("Violation", [truncate(run.summary, IMPACT_CHARS_MAX) for run in failover.violated[:1]]),
         ("Worse", _first(worse)),
         ("Tolerates", tolerance_report.tolerated(failover)),
         ("Medians", (_medians(failover, system) for system in failover.systems)),
@@ -147,18 +153,18 @@ def _longest(failover: Failover) -> str:
     if not longest:
         return ""
     ms, metric, system, fault = max(longest)
-    return f"{duration(ms)} {NAMES[metric]}: {system}, {fault}"
+    return f"{duration(ms)} {NAMES[metric]} ({system}, {fault})"
 
 
 def table(failover: Failover) -> str:
     """All figures, for `-v`."""
     lines = tolerance_report.lines(failover)
-    headings = ("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", "")
+    headings = ("fault", "system", "", "rounds", "min", "median", "p90", "p99", "max", "")
     lines += aligned([headings, *_rows(failover)], right=range(3, 9))
     lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
     lines += [f"{run.run}: {run.summary}" for run in failover.violated]
     if failover.compared is not None:
-        lines += ["", f"Compared with {failover.compared.file}; worse is p < {failover.compared.alpha:.2g}:"]
+        lines += ["", f"Compared with {failover.compared.file} (significance level {failover.compared.alpha:.2g}):"]
         lines += [f"{sample.system}, {sample.fault}, {change(sample)}" for sample in failover.compared.samples]
     return "\n".join(lines)
 

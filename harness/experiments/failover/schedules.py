@@ -44,8 +44,8 @@ ROUNDS_PER_RUN = 20
 """Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""
 
 REPLACEMENTS = {
-    "replace-follower": "A server with empty data replaces a follower, by the system's documented procedure.",
-    "replace-leader": "A server with empty data replaces the leader, by the system's documented procedure.",
+    "replace-follower": "A new server with no data replaces a follower, using the system's documented procedure.",
+    "replace-leader": "A new server with no data replaces the leader, using the system's documented procedure.",
 }
 """The two ways in which `replace-member` is measured."""
 REPLACEMENTS_PER_RUN = 4
@@ -105,10 +105,14 @@ def check_names(names: Sequence[str]) -> None:
     """Refuse faults that do not exist, or cannot be timed.  Raises UsageError."""
     for name in names:
         if name in SIZED and name not in faults():
-            remedy = "Add --tolerance 10m to find out how much of it the system takes."
-            raise UsageError(f"{name} has a size, so it has no one failover time", where="--faults", remedy=remedy)
+            remedy = "Add --tolerance 10m to measure how severe this fault can get before the leader changes."
+            raise UsageError(
+                f"{name} has no single failover time, because its effect depends on how severe it is",
+                where="--faults",
+                remedy=remedy,
+            )
         if name not in faults():
-            raise UsageError(f"there is no {name!r}{did_you_mean(name, [*faults(), *SIZED])}", where="--faults")
+            raise UsageError(f"unknown fault {name!r}{did_you_mean(name, [*faults(), *SIZED])}", where="--faults")
 
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
@@ -127,7 +131,7 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
         for mistake in missing_roles(plan, system_of(plan), schedule):
             raise UsageError(mistake.message, where="--faults")
         for reason in over_limits(plan, schedule).values():
-            remedy = "Leave this fault out, or change the limits (--max-down, --never)."
+            remedy = "Remove this fault, or change the limits (--max-down, --never)."
             raise UsageError(f"{name}: {reason}", where="--faults", remedy=remedy)
 
 

@@ -125,36 +125,36 @@ SIZED = {
         ),
         SizedFault(
             "delay",
-            "a round trip of {}",
-            "longer round trips",
-            "the round trip between any two hosts",
+            "a round-trip time of {}",
+            "longer round-trip times",
+            "the round-trip time between any two hosts",
             "delay_ms",
             share=0.5,
             shape="shatter",
         ),
         SizedFault(
             "loss",
-            "a loss of {}",
-            "more loss",
-            "the share of packets lost on every link",
+            "{} packet loss",
+            "more packet loss",
+            "the percentage of packets dropped on every link",
             "percent",
             unit="%",
             shape="shatter",
         ),
         SizedFault(
             "disk-slow",
-            "a sync of {}",
-            "slower syncs",
-            "how long each sync of the leader (or of a store) takes",
+            "a disk sync of {}",
+            "slower disk syncs",
+            "how long each disk sync takes on the leader (or on the lock service)",
             "delay_ms",
             targets="leader",
             lease_targets=STORE,
         ),
         SizedFault(
             "slow-store",
-            "a store that is {} late",
-            "a slower store",
-            "how late the store answers every candidate",
+            "a lock service delay of {}",
+            "a slower lock service",
+            "how long the lock service's responses to all candidates are delayed",
             "delay_ms",
             targets=STORE,
             lease_targets=STORE,
@@ -241,7 +241,7 @@ class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if self.fault not in SIZED:
-            raise ValueError(f"there is no tolerance of {self.fault!r}")
+            raise ValueError(f"tolerance cannot be measured for the fault {self.fault!r}")
 
     def with_rounds(self, rounds: Sequence[tuple[float, Round]]) -> Tolerance:
         """The search after these rounds, each with its size."""
@@ -262,7 +262,7 @@ class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
     def given_up(self) -> str:
         """Why no more probes are tried, whatever the budget; empty if they are."""
         is_refused = not self.probes and self.unverified >= UNVERIFIED_MAX
-        return self.impossible or ("the hosts did not verify the fault" if is_refused else "")
+        return self.impossible or ("the hosts could not verify that the fault took effect" if is_refused else "")
 
     def narrowing_sizes(self) -> list[float]:
         """The sizes that rules 1 to 3 try next."""

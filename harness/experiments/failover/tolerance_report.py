@@ -22,7 +22,7 @@ from onethrone.nemesis.formatting import join_names
 ALPHA = 0.05
 """The significance level for "fails over sooner".  Four rounds of each system can reach it."""
 
-HEADINGS = ("fault", "system", "", "never up to", "first at", "always from", "rounds", "")
+HEADINGS = ("fault", "system", "", "never up to", "first seen at", "always from", "rounds", "")
 NUMBERS = range(3, 7)
 """The columns that have numbers."""
 
@@ -46,9 +46,13 @@ def headline(failover: Failover) -> str:
     ]
     if not losses:
         is_measured = any(tolerance.probes for tolerance in failover.tolerances)
-        return "No size that was tried cost a leader" if is_measured else "No tolerance could be measured"
+        return (
+            "The leader did not change at any fault size that was tried"
+            if is_measured
+            else "Fault tolerance could not be measured"
+        )
     _, size, fault, system = min(losses)
-    return f"{system} can lose its leader to {phrase(fault, size)}"
+    return f"{system} can lose its leader with {phrase(fault, size)}"
 
 
 def tolerated(failover: Failover) -> Iterator[str]:
@@ -100,13 +104,13 @@ def _rows(failover: Failover) -> Iterator[tuple[str, ...]]:
 
 def _why_not(failover: Failover, tolerance: Tolerance) -> str:
     if not tolerance.given_up and failover.next_probes(tolerance.system):
-        return "still to be measured"
-    why = tolerance.given_up or ("the hosts were overloaded" if tolerance.starved else "the time ran out")
+        return "not measured yet"
+    why = tolerance.given_up or ("the hosts were overloaded" if tolerance.starved else "the time budget ran out")
     return f"not measured, because {why}"
 
 
 def _event(tolerance: Tolerance, question: Question) -> str:
-    return "leader changes" if question == "leader" else "acts stop" if tolerance.lease else "writes stop"
+    return "leader changes" if question == "leader" else "work stops" if tolerance.lease else "writes stop"
 
 
 def _cells(tolerance: Tolerance, question: Question) -> tuple[str, ...]:
@@ -125,25 +129,31 @@ def _tally(tolerance: Tolerance, question: Question, size: float) -> str:
 def _notes(tolerance: Tolerance, question: Question) -> Iterator[str]:
     bracket = tolerance.bracket(question)
     if not tolerance.answers(question):
-        yield "not measured, because no client wrote"
+        yield "not measured, because there were no client writes"
     elif bracket.narrowing_sizes(tolerance.scale):
-        yield "needs more time"
+        yield "needs a larger time budget"
     elif bracket.first_failed is None:
-        yield "no larger size is tried"
+        yield "reached the largest size that can be tried"
     elif bracket.safe is None:
-        yield "no smaller size is tried"
+        yield "reached the smallest size that can be tried"
     if question == "leader":
-        left_out = {"on overloaded hosts": tolerance.starved, "not verified": tolerance.unverified}
-        yield from (f"{plural(count, 'round')} {why}, left out" for why, count in left_out.items() if count)
+        left_out = {
+            "the hosts were overloaded": tolerance.starved,
+            "the fault could not be verified": tolerance.unverified,
+        }
+        yield from (f"{plural(count, 'round')} excluded because {why}" for why, count in left_out.items() if count)
 
 
 def _key(failover: Failover) -> list[str]:
-    work = "no candidate acts" if all(one.lease for one in failover.tolerances) else "no write is acknowledged"
+    work = (
+        "no candidate works as leader" if all(one.lease for one in failover.tolerances) else "no write is acknowledged"
+    )
     spent = ", ".join(f"{system} {durations.text(round(spent_s))}" for system, spent_s in failover.spent_s.items())
     return [
         *(f"{fault}: {SIZED[fault].about}." for fault in _by_fault(failover)),
-        f"(2/5) means in 2 of 5 rounds at that size. A stop means that {work} for {STOPPED_MS / 1000:g} s.",
-        f"Time spent, of {durations.text(failover.budget_s)} for each system: {spent or 'none yet'}.",
+        f"(2/5) means that the event happened in 2 of 5 rounds at that size. It counts as a stop if {work} for "
+        f"{STOPPED_MS / 1000:g} s.",
+        f"Time spent (the budget is {durations.text(failover.budget_s)} per system): {spent or 'none yet'}.",
     ]
 
 
@@ -160,8 +170,8 @@ def _trade_off(failover: Failover, one: str, other: str) -> str:
     gains = [(system, _gains(failover, system, rival)) for system, rival in ((one, other), (other, one))]
     clauses = [f"{system} {join_names(own)}" for system, own in gains if own]
     if not clauses:
-        return f"The rounds show no difference between {one} and {other}."
-    return ", while ".join(clauses) + ("." if clauses[1:] else "; the rounds show no cost of that.")
+        return f"No difference was measured between {one} and {other}."
+    return ", while ".join(clauses) + ("." if clauses[1:] else ", with no measured downside.")
 
 
 def _gains(failover: Failover, system: str, rival: str) -> list[str]:
@@ -169,10 +179,10 @@ def _gains(failover: Failover, system: str, rival: str) -> list[str]:
     fault = failover.faults[0]
     times = {row.system: sample(row.rounds, row.distributions[0][0]) for row in failover.rows if row.fault == fault}
     if times.get(system) and times.get(rival) and classify_change(times[rival], times[system], ALPHA)[1] == "worse":
-        medians = " against ".join(duration(median(times[name])) for name in (system, rival))
-        gains.append(f"fails over sooner ({fault}: {medians})")
+        medians = " vs. ".join(duration(median(times[name])) for name in (system, rival))
+        gains.append(f"fails over faster ({fault}: {medians})")
     if harsher := list(_takes_more(failover, system, rival)):
-        gains.append(f"keeps its leader through {join_names(harsher)}")
+        gains.append(f"keeps its leader with {join_names(harsher)}")
     return gains
 
 
@@ -182,7 +192,7 @@ def _takes_more(failover: Failover, system: str, rival: str) -> Iterator[str]:
         if system in brackets and rival in brackets:
             own, other = brackets[system], brackets[rival]
             if own.safe and other.safe and other.first_failed and own.safe >= other.first_failed:
-                yield f"{SIZED[fault].harsher} ({size_text(fault, own.safe)} against {size_text(fault, other.safe)})"
+                yield f"{SIZED[fault].harsher} ({size_text(fault, own.safe)} vs. {size_text(fault, other.safe)})"
 
 
 # ---- the plot --------------------------------------------------------------------------------------------------------

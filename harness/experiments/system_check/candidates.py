@@ -34,8 +34,8 @@ def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -
         yield from _check_candidate(host, [op for op in ops if op.process == host], profile.lease)
     yield _check_lease_failover(ops, profile.lease)
     if profile.lease.assumed:
-        message = f"not stated, so the faults and the bounds assume {profile.lease.duration_s:g} s"
-        remedy = "Give its true duration with --lease-time, or as [lease] duration_s."
+        message = f"no duration was given, so faults and deadlines assume {profile.lease.duration_s:g} s"
+        remedy = "Set the real lease duration with --lease-time, or with duration_s under [lease]."
         yield Finding("Times", "note", "lease-assumed", "the lease", message, remedy)
     yield from _check_guarantees(outcome.verdict)
 
@@ -53,36 +53,44 @@ def _failure(outcome: RunOutcome, code: str) -> Finding:
 def _check_candidate(host: str, ops: Sequence[Op], lease: LeaseTerms) -> Iterator[Finding]:
     work_reports = [op.value for op in ops if op.f == "act"]
     count = sum(1 + report.get("folded", 0) for report in work_reports)
-    parts = [plural(count, "act") if count else "waited, and never acted"]
+    parts = [plural(count, "ACT line") if count else "stayed on standby and printed no ACT line"]
     if tokens := list(dict.fromkeys(report["token"] for report in work_reports if report.get("token") is not None)):
-        parts.append(f"the token {tokens[0]}" if len(tokens) == 1 else f"tokens from {tokens[0]} to {tokens[-1]}")
-    parts += [f"{n} {f.upper()}" for f in ("lead", "want") if (n := sum(op.f == f for op in ops))]
+        parts.append(
+            f"fencing token {tokens[0]}" if len(tokens) == 1 else f"fencing tokens {tokens[0]} to {tokens[-1]}"
+        )
+    parts += [plural(n, f"{f.upper()} line") for f in ("lead", "want") if (n := sum(op.f == f for op in ops))]
     yield Finding("Candidates", "ok", "understood", host, ", ".join(parts))
     if unreadable := next((op.value for op in ops if op.f == "unreadable"), None):
         yield Finding("Candidates", "problem", "unreadable", host, unreadable["why"], quotes=(unreadable["line"],))
     if exits := sum(op.f == "stopped" and not op.value.get("asked") for op in ops):
-        message = f"it exited by itself {plural(exits, 'time')}, and was started again"
-        yield Finding("Candidates", "note", "exits", host, message, "Look at its log, unless you expect that.")
+        message = f"the candidate exited on its own {plural(exits, 'time')} and was restarted"
+        yield Finding("Candidates", "note", "exits", host, message, "If that is unexpected, check its log.")
     paces_ns = [report["gap_ns"] if report.get("folded") else report.get("window_ns", 0) for report in work_reports[1:]]
     if paces_ns and (pace_s := min(paces_ns) / 1e9) > SPARSE_SHARE * lease.duration_s:
-        remedy = "Act about five times a second, or short overlaps will go unnoticed."
-        yield Finding("Candidates", "note", "sparse-work-reports", host, f"its acts are {pace_s:.1f} s apart", remedy)
+        remedy = "Print an ACT line about five times per second. Otherwise brief periods with two leaders go unnoticed."
+        yield Finding(
+            "Candidates", "note", "sparse-work-reports", host, f"its ACT lines are {pace_s:.1f} s apart", remedy
+        )
 
 
 def _check_lease_failover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
-    subject, kill = "takeover after a kill", smoke_run.fault_op(ops, smoke_run.KILL, "start")
+    subject, kill = "failover after a kill", smoke_run.fault_op(ops, smoke_run.KILL, "start")
     if kill is None or kill.type != "ok":
         return Finding("Times", "note", "failover-unmeasured", subject, "not measured: the kill did not take effect")
     (killed, *_) = kill.value["hosts"]
     successor = next((op for op in ops if op.f == "act" and op.time > kill.time and op.process != killed), None)
     if successor is None and lease.probed:
-        message = "no other host acted: what the probe sees may outlive the candidate"
+        message = "no other host started working as leader; whatever the probe detects may outlive the killed candidate"
         return Finding("Times", "note", "no-failover", subject, message)
     if successor is None:
-        remedy = "Do the others compete for the same lock? Is the lease longer than you stated?"
-        return Finding("Times", "problem", "no-failover", subject, f"no other candidate followed {killed}", remedy)
+        remedy = (
+            "Check that all candidates compete for the same lock, and that the lease is not longer than you specified."
+        )
+        return Finding(
+            "Times", "problem", "no-failover", subject, f"no other candidate took over from {killed}", remedy
+        )
     return smoke_run.against_deadline(
-        subject, (successor.time - kill.time) / 1e9, lease.failover_deadline_s, "the bound"
+        subject, (successor.time - kill.time) / 1e9, lease.failover_deadline_s, "the deadline"
     )
 
 
@@ -90,13 +98,13 @@ def _check_guarantees(verdict: Verdict) -> Iterator[Finding]:
     for result in verdict.results:
         if not result.checked:
             yield Finding(
-                "Guarantees", "note", "not-enforced", result.name, f"not judged: {'; '.join(result.reasons[:1])}"
+                "Guarantees", "note", "not-enforced", result.name, f"not checked: {'; '.join(result.reasons[:1])}"
             )
         elif result.violations:
-            remedy = "Compare this with the logs: only the candidate that holds the lease may act."
-            message = f"broken: {result.violations[0].message}"
+            remedy = "Compare this with the logs. Only the candidate that holds the lease may work as leader."
+            message = f"violated: {result.violations[0].message}"
             yield Finding("Guarantees", "problem", "violated", result.name, message, remedy)
         elif turns := next((reason for reason in result.inconclusive if reason.code == TURNS_UNCLEAR), None):
             yield Finding("Guarantees", "problem", turns.code, result.name, turns.message)
         else:
-            yield Finding("Guarantees", "ok", "not-violated", result.name, "judged, and not broken by one kill")
+            yield Finding("Guarantees", "ok", "not-violated", result.name, "checked, and not violated by a single kill")

@@ -65,14 +65,14 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
         yield from format_findings(finding for finding in self.findings if finding.topic == "Times")
         levels = [finding.level for finding in self.findings]
         passed, notes = plural(levels.count("ok"), "check"), plural(levels.count("note"), "note")
-        yield f"{passed} passed, with {notes}. Add -v to see them all."
+        yield f"{passed} passed, with {notes}. Use -v to see them all."
 
     def lines(self) -> Iterator[str]:
         """The whole result, for the terminal."""
         shown_max = SHOWN_OF_ONE if len(self.servers) == 1 else SHOWN_OF_SEVERAL
         for host, server in self.servers.items():
             names = [name for name in server.names if name != host]
-            yield f"{host}, also named {', '.join(names)}" if names else host
+            yield f"{host}, also known as {', '.join(names)}" if names else host
             shown = _varied(server.lines, shown_max)
             for line in shown:
                 yield f"  line {line.number}: {line.meaning}" + (
@@ -81,7 +81,7 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
                 yield f"    | {line.text}"
             if len(shown) < len(server.lines):
                 yield f"  ... and {plural(len(server.lines) - len(shown), 'more line')}"
-            yield from ([""] if shown else ["  nothing was understood", ""])
+            yield from ([""] if shown else ["  no line was recognized", ""])
         yield from format_findings(self.findings)
 
 
@@ -132,7 +132,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile(), plan.time.boot_limit_s or 0.0)
         findings += smoke_run.check_guarantees(ops, outcome.verdict, explain.guarantee_needs(system))
         for key, loss in explain.unstated(system).items():
-            findings.append(Finding("Reach", "note", "unstated", key, f"not in the file, so {loss}"))
+            findings.append(Finding("Reach", "note", "unstated", key, f"not set in the system file, so {loss}"))
     result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
     has_verdict = smoke_run.began(ops) or outcome.interrupted or outcome.repair
     return msgspec.structs.replace(result, exit_code=(has_verdict and outcome.exit_code) or result.exit_code), outcome
@@ -158,7 +158,7 @@ def _failed_start(
     if isinstance(outcome.error, IncompleteLog):
         remedy = LOG_FILES_REMEDY
     if any(code in programs.UNRUNNABLE_CODES for code in exits.values()):
-        remedy = f"A program cannot be run. {programs.HIDDEN} Upload it with [programs]."
+        remedy = f"A program could not be executed. {programs.HIDDEN} Upload the program with [programs]."
     yield Finding("Start", "problem", "no-start", "the cluster", outcome.headline, remedy)
     counts = dict.fromkeys(exits, sys.maxsize)
     if timed_out and not isinstance(outcome.error, IncompleteLog):  # later lines are about the shutdown
@@ -198,7 +198,7 @@ def nodes_of_run(folder: Path) -> dict[str, Node]:
     except history.HistoryError as error:
         raise UsageError(str(error)) from None
     except msgspec.ValidationError:
-        raise UsageError("its history does not begin with the op `run`", where=str(folder)) from None
+        raise UsageError("the history does not start with a `run` op", where=str(folder)) from None
     return {host: Node(host, server.sid, server.address or "", name=server.name) for host, server in ensemble.items()}
 
 
@@ -220,8 +220,10 @@ def read_lines(path: Path, below: Path | None = None) -> Iterator[str]:
     try:
         with files.open_below(below, str(path.relative_to(below))) if below else open_file(path, -1) as file:
             if os.fstat(file.fileno()).st_size > LOG_BYTES_MAX:
-                raise UsageError(f"{path}: is larger than 1 GB", remedy="Give a part of it that has an election.")
+                raise UsageError(
+                    f"{path}: the log is larger than 1 GB", remedy="Pass an excerpt that contains an election."
+                )
             while line := file.readline(LINE_BYTES_MAX):
                 yield line.decode(errors="replace").removesuffix("\n")
     except OSError as error:
-        raise UsageError(f"{path}: cannot be read as a log: {error.strerror}") from None
+        raise UsageError(f"{path}: cannot read the log: {error.strerror}") from None

@@ -49,7 +49,7 @@ def format_findings(findings: Iterable[Finding]) -> Iterator[str]:
         by_topic[finding.topic].append(finding)
     for topic, of_topic in by_topic.items():
         if of_topic:
-            yield topic
+            yield "Coverage" if topic == "Reach" else topic  # `--json` keeps the topic "Reach"
             yield from (line for finding in of_topic for line in _format(finding))
             yield ""
 

@@ -181,16 +181,16 @@ class LogCheck:
         if isinstance(report, ReportedError):
             return f"error: {report.signature}"
         if isinstance(report, UnreadableLine):
-            return f"cannot be read: {report.why}"
+            return f"cannot be parsed: {report.why}"
         word = self._profile.words.epoch
         if isinstance(report, StoredState):
             epoch = f"no {word}" if report.accepted_epoch is None else f"{word} {report.accepted_epoch}"
-            return f"had {epoch} on its disk{self._describe_vote(report.granted)}"
+            return f"had {epoch} on disk{self._describe_vote(report.granted)}"
         assert isinstance(report, StateReport)
         epoch = f"an unknown {word}" if report.epoch is None else f"{word} {report.epoch}"
         if report.role == "LEADING":
-            meaning = {True: "leads", None: "may lead", False: "is about to lead"}[report.established]
-            meaning = f"{meaning} {epoch}"
+            meaning = {True: "is leader", None: "may be leader", False: "is about to become leader"}[report.established]
+            meaning = f"{meaning} in {epoch}"
         elif report.role == "LOOKING":
             meaning = "has no leader" if report.epoch is None else f"has no leader in {epoch}"
         else:
@@ -231,11 +231,11 @@ class LogCheck:
             log = ServerLog(self._system, host, itertools.islice(self._readers[host](), counts[host]))
             alike.setdefault(_VARIABLE.sub("", "\n".join([*log.last_lines, log.last_poll or ""])), []).append(log)
         for log, *others in alike.values():
-            subject = log.host + (f" (likewise {join_names([other.host for other in others])})" if others else "")
-            message = "its log ends with" if log.last_lines else "its log is empty"
+            subject = log.host + (f" (similar on {join_names([other.host for other in others])})" if others else "")
+            message = "the log ends with:" if log.last_lines else "the log is empty"
             yield Finding("Start", "note", "last-lines", subject, message, quotes=tuple(log.last_lines))
             if log.last_poll is not None:
-                message = "its last poll printed" if log.last_poll.strip() else "its last poll printed nothing"
+                message = "the last poll printed:" if log.last_poll.strip() else "the last poll printed nothing"
                 yield Finding("Start", "note", "last-poll", subject, message, quotes=_wrapped(log.last_poll))
 
     def _check_names(self) -> Iterator[Finding]:
@@ -248,17 +248,20 @@ class LogCheck:
                 for name in explain.unknown_names(log.parser, log.host, line.matches):
                     unknown.setdefault(name, (log.host, line))
         level: Level = "problem" if self._complete else "note"
-        remedy = "Add it to `aliases`, or capture it with an `alias` pattern." if self._from_file else ""
+        remedy = "Add the name to `aliases`, or capture it with an `alias` pattern." if self._from_file else ""
         if not self._complete:
-            remedy = "If the name depends on an address, give --addresses. If another log reveals it, add that --log."
+            remedy = (
+                "If the name is derived from an address, pass --addresses. If another server's log reveals it, add "
+                "that log with --log."
+            )
         for name, (host, line) in list(unknown.items())[:LAST_LINES]:
-            message = f"{host} uses it in line {line.number}, but no server has this name"
+            message = f"{host} mentions this name in line {line.number}, but it matches no server"
             yield Finding("Names", level, "unknown-name", repr(name), message, remedy, (line.text,))
         for name in dict.fromkeys(name for names in self.names.values() for name in names):
             hosts = [host for host in self.logs if name in self.names[host]]
             if len(hosts) > 1 and any(name == match.values.get("alias") for match in self._matches(hosts)):
-                message = f"{join_names(hosts)} each report it as their own name"
-                remedy = "Let `alias` match only a line in which a server names itself."
+                message = f"{join_names(hosts)} each report this as their own name"
+                remedy = "Make the `alias` pattern match only lines in which a server logs its own name."
                 yield Finding("Names", "problem", "shared-name", repr(name), message, remedy)
 
     def _matches(self, hosts: Iterable[str]) -> Iterator[explain.Match]:
@@ -267,21 +270,23 @@ class LogCheck:
     def _check_states(self) -> Iterator[Finding]:
         silent = [host for host, log in self.logs.items() if not log.states]
         if held := [host for host in silent if any(match.has_role for match in self._matches([host]))]:
-            message = "patterns match, but the server never counts as started"
-            remedy = "Check `ready`, `init` and `after_start`: each has to exit with 0."
+            message = "patterns match, but the server is never considered started"
+            remedy = "Check `ready`, `init` and `after_start`. Each of these commands must exit with status 0."
             yield Finding("Patterns", "problem", "never-ready", join_names(held), message, remedy)
         elif not self.shows_leader:
             quotes = self._near_misses((), _ELECTION_WORDS, 2 * NEAR_MISSES)
-            message = "no line shows a leader" + ("; these lines look like an election" if quotes else "")
+            message = "no line shows a leader" + ("; these lines look related to an election:" if quotes else "")
             yield Finding("Patterns", "problem", "no-leader", join_names(list(self.logs)), message, quotes=quotes)
         elif silent:
-            remedy = "Every server has to report a state, or the run cannot tell that it has started."
-            yield Finding("Patterns", "problem", "no-state", join_names(silent), "no line shows a state", remedy)
+            remedy = "Every server must report its state. Otherwise Onethrone cannot tell that it has started."
+            yield Finding(
+                "Patterns", "problem", "no-state", join_names(silent), "no line shows the server's state", remedy
+            )
         for host, log in self.logs.items():
             unreadable = [(line, one) for line in log.lines for one in line.reports if isinstance(one, UnreadableLine)]
             if unreadable:
                 line, report = unreadable[0]
-                message = f"{plural(len(unreadable), 'line')} cannot be read; line {line.number}: {report.why}"
+                message = f"{plural(len(unreadable), 'line')} cannot be parsed; line {line.number}: {report.why}"
                 yield Finding("Patterns", "problem", "unreadable", host, message, quotes=(line.text,))
 
     def _check_patterns(self) -> Iterator[Finding]:
@@ -303,8 +308,11 @@ class LogCheck:
     def _check_polls(self) -> Iterator[Finding]:
         if hosts := [host for host, log in self.logs.items() if log.unanswered_polls]:
             count = sum(log.unanswered_polls for log in self.logs.values())
-            message = f"{plural(count, 'poll')} on {join_names(hosts)} timed out or printed too much"
-            remedy = "If a running server does that for long, the run is unknown. Poll a status that needs no leader."
+            message = f"{plural(count, 'poll')} on {join_names(hosts)} timed out or printed too much output"
+            remedy = (
+                "If a running server does not answer polls for a long time, the run is inconclusive. Poll a status "
+                "that is available even without a leader."
+            )
             yield Finding("Patterns", "note", "poll-unanswered", "[poll] command", message, remedy)
 
     def _check_epochs(self) -> Iterator[Finding]:
@@ -320,9 +328,13 @@ class LogCheck:
                     leader = self._hosts.get(state.leader or "")
                     if leader and state.epoch is not None and (leader, state.group, state.epoch) not in led:
                         message = (
-                            f"follows {leader} in {word} {state.epoch}, which {leader} never reports that it leads"
+                            f"follows {leader} in {word} {state.epoch}, but {leader} never reports being leader in "
+                            f"that {word}"
                         )
-                        remedy = f"Either a leader's line is missed, or this is a proposed {word}, as in a pre-vote."
+                        remedy = (
+                            f"Either the patterns miss the leader's log line, or this {word} was only proposed, as in "
+                            "a pre-vote."
+                        )
                         yield Finding("Patterns", "note", "epoch-not-led", log.host, message, remedy, (line.text,))
                         return
 
@@ -330,8 +342,11 @@ class LogCheck:
         states = [state for log in self.logs.values() for state in log.states if state.established]
         if inferred := sum(bool(state.extra.get("epoch_inferred")) for state in states):
             word = self._profile.words.epoch
-            message = f"the {word} of {plural(inferred, 'leader')} is a guess, so a clash would be unknown, not invalid"
-            remedy = f"Capture the {word} in `leads` itself, or with a pattern of two lines."
+            message = (
+                f"the {word} of {plural(inferred, 'leader')} had to be inferred, so two leaders in one {word} would "
+                "make a run inconclusive instead of failing it"
+            )
+            remedy = f"Capture the {word} in the `leads` pattern itself, or use a two-line pattern."
             yield Finding("Patterns", "note", "epoch-inferred", "leads", message, remedy)
 
     def _check_events(self) -> Iterator[Finding]:
@@ -341,7 +356,11 @@ class LogCheck:
             else:
                 words = _WORD.findall(" ".join(part for line in lines for part in line).lower())
                 quotes = self._near_misses(words, (), NEAR_MISSES) if self._from_file else ()
-                remedy = "A check writes too little for that. Try `run --low-thresholds`." if name == "snapshot" else ""
+                remedy = (
+                    "This check writes too little data to trigger a snapshot. Try `run --low-thresholds`."
+                    if name == "snapshot"
+                    else ""
+                )
                 yield Finding("Events", "note", "event-never-seen", name, "never seen", remedy, quotes)
 
     def _near_misses(

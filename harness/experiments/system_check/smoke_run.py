@@ -150,7 +150,7 @@ def check_clients(ops: Sequence[Op], hosts: Sequence[str]) -> Iterator[Finding]:
     if outcomes["unwritten"]:
         yield _check_unwritten_reads(outcomes["unwritten"])
     yield from _check_final_reads(outcomes["read-all"], acknowledged, hosts)
-    for f, subject in (("append", "append"), ("read-list", "read of a list")):
+    for f, subject in (("append", "append"), ("read-list", "list read")):
         if f in outcomes:
             yield _check_lists(f, subject, outcomes[f])
 
@@ -163,14 +163,14 @@ def _errors(ops: Sequence[Op]) -> tuple[str, ...]:
 
 def _check_writes(writes: Sequence[Op]) -> Finding:
     if not writes:
-        remedy = "Check that the client starts, and look for its errors in the servers' logs."
+        remedy = "Check that the client starts, and look for its errors in the server logs."
         return Finding("Clients", "problem", "no-session", "write", "no client could open a session", remedy)
     servers = sorted({str(op.server) for op in writes if op.type == "ok"})
     count = sum(op.type == "ok" for op in writes)
     if not count:
         message = f"none of {plural(len(writes), 'write')} was acknowledged"
         return Finding("Clients", "problem", "write-fails", "write", message, quotes=_errors(writes))
-    message = f"{count} of {len(writes)} were acknowledged, through {join_names(servers)}"
+    message = f"{count} of {len(writes)} writes were acknowledged, by {join_names(servers)}"
     if 2 * count < len(writes):
         return Finding("Clients", "note", "write-often-fails", "write", message, quotes=_errors(writes))
     return Finding("Clients", "ok", "write-works", "write", message)
@@ -181,28 +181,40 @@ def _check_reads(reads: Sequence[Op]) -> Finding:
     found = sum(key == result for key, result in answers)
     if wrong := [(key, result) for key, result in answers if result not in (key, None)]:
         message = f"a read of {wrong[0][0]} returned {wrong[0][1]}"
-        return Finding("Clients", "problem", "read-garbage", subject, message, "Print the value, and no other number.")
+        return Finding(
+            "Clients",
+            "problem",
+            "read-garbage",
+            subject,
+            message,
+            "The read command must print the value and no other number.",
+        )
     if not found:
-        message = f"none of {plural(len(reads), 'read')} found it"
+        message = f"none of {plural(len(reads), 'read')} returned the value"
         return Finding("Clients", "problem", "read-fails", subject, message, quotes=_errors(reads))
     missed = f", and {len(answers) - found} did not see it yet" if found < len(answers) else ""
-    return Finding("Clients", "ok", "read-works", subject, f"{found} of {len(reads)} found it{missed}")
+    return Finding("Clients", "ok", "read-works", subject, f"{found} of {len(reads)} reads returned the value{missed}")
 
 
 def _check_unwritten_reads(reads: Sequence[Op]) -> Finding:
     subject, results = "read of an unwritten value", [op.value[1] for op in reads if op.type == "ok"]
-    remedy = "A read of a missing value must succeed, and return no value."
+    remedy = "A read of a missing value must succeed and return no value."
     if garbage := [result for result in results if result is not None]:
-        return Finding("Clients", "problem", "missing-is-garbage", subject, f"it returned {garbage[0]}", remedy)
+        return Finding("Clients", "problem", "missing-is-garbage", subject, f"the read returned {garbage[0]}", remedy)
     if not results:
-        return Finding("Clients", "problem", "missing-fails", subject, "it failed everywhere", remedy, _errors(reads))
-    return Finding("Clients", "ok", "missing-works", subject, "it found nothing")
+        return Finding(
+            "Clients", "problem", "missing-fails", subject, "the read failed on every server", remedy, _errors(reads)
+        )
+    return Finding("Clients", "ok", "missing-works", subject, "the read returned no value, as expected")
 
 
 def _check_lists(f: str, subject: str, answers: Sequence[Op]) -> Finding:
     if count := sum(op.type == "ok" for op in answers):
         return Finding("Clients", "ok", f"{f}-works", subject, f"{count} of {len(answers)} succeeded")
-    remedy = "For linearizable, `append KEY VALUE` adds to a list and returns it. With the value 0, it only returns it."
+    remedy = (
+        "To check `linearizable`, `append KEY VALUE` must add the value to a list and return the list. With the "
+        "value 0, it must return the list unchanged."
+    )
     level: Level = "problem" if len(answers) >= TRIES_MIN else "note"  # followers may refuse
     return Finding(
         "Clients", level, f"{f}-fails", subject, f"none of {len(answers)} succeeded", remedy, _errors(answers)
@@ -215,11 +227,9 @@ def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Seque
     refusing = [host for host in hosts if answers and host in last and last[host].type == "fail"]
     if failed := [host for host in hosts if host not in (*answers, *refusing)]:
         errors = _errors([last[host] for host in failed if host in last])
-        yield Finding(
-            "Clients", "problem", "read-all-fails", "read_all", f"it failed on {join_names(failed)}", "", errors
-        )
+        yield Finding("Clients", "problem", "read-all-fails", "read_all", f"failed on {join_names(failed)}", "", errors)
     if refusing:
-        message = f"it was refused on {join_names(refusing)}, so a value that is lost only there is not noticed"
+        message = f"rejected by {join_names(refusing)}, so a value that is lost only there will go unnoticed"
         yield Finding("Clients", "note", "read-all-refused", "read_all", message, "", _errors(reads))
     complete = []
     for host, ranges in sorted(answers.items()):
@@ -227,11 +237,13 @@ def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Seque
         if not missing:
             complete.append(host)
             continue
-        message = f"{host} lacks {len(missing)} of {len(acknowledged)} acknowledged values; the first is {missing[0]}"
-        remedy = "Either the system lost them, or read_all does not list them."
+        message = (
+            f"{host} is missing {len(missing)} of {len(acknowledged)} acknowledged values, starting with {missing[0]}"
+        )
+        remedy = "Either the system lost these values, or read_all does not list them."
         yield Finding("Clients", "problem", "read-all-incomplete", "read_all", message, remedy)
     if complete and acknowledged:
-        message = f"it found every acknowledged value on {join_names(complete)}"
+        message = f"returned every acknowledged value on {join_names(complete)}"
         yield Finding("Clients", "ok", "read-all-works", "read_all", message)
 
 
@@ -243,8 +255,11 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
     if (kill := fault_op(ops, KILL, "start")) and kill.type == "ok":
         host = kill.value["hosts"][0]
         if _boot_s(ops) is None:
-            message = f"{host} reported no state after it was killed and started again"
-            remedy = "A server has to start on its old files, and a pattern has to match once it runs."
+            message = f"{host} did not report its state after it was killed and restarted"
+            remedy = (
+                "The server must be able to restart with its existing files, and a pattern must match once it is "
+                "running."
+            )
             yield Finding("Commands", "problem", "no-restart", "restart", message, remedy)
         else:
             yield Finding("Commands", "ok", "restarts", "restart", f"{host} came back after it was killed")
@@ -261,14 +276,18 @@ def _check_changes(ops: Sequence[Op]) -> Iterator[Finding]:
     for op in steps:
         action, host = op.value["action"], op.value["host"]
         if op.type == "ok":
-            yield Finding("Commands", "ok", "change-works", action, f"it took effect for {host}")
+            yield Finding("Commands", "ok", "change-works", action, f"took effect for {host}")
         else:
-            message = f"it was refused for {host}" if op.type == "fail" else f"no majority listed it for {host}"
+            message = (
+                f"rejected for {host}"
+                if op.type == "fail"
+                else f"the change for {host} did not show up in the member lists of a majority"
+            )
             yield Finding("Commands", "problem", "change-fails", action, message, quotes=(op.error or "",))
     if listing := sorted({str(op.process) for op in ops if op.f == "members"}):
         yield Finding("Commands", "ok", "list-works", "list", f"{join_names(listing)} listed the members")
     elif steps:
-        remedy = "Print the name of each member, and nothing else."
+        remedy = "The list command must print the name of each member and nothing else."
         yield Finding("Commands", "problem", "list-fails", "list", "no server listed the members", remedy)
 
 
@@ -280,7 +299,7 @@ def fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False) 
 
 def _check_step_down(ops: Sequence[Op], request: Op) -> Finding:
     if not request.value.get("hosts"):
-        return Finding("Commands", "note", "step-down-untried", "step_down", "not tried: there was no leader to ask")
+        return Finding("Commands", "note", "step-down-untried", "step_down", "not tested, because there was no leader")
     host, asked = request.value["hosts"][0], fault_op(ops, STEP_DOWN, "start", invoke=True) or request
     if request.type != "ok":
         message = f"the command failed on {host}"
@@ -293,15 +312,17 @@ def _check_step_down(ops: Sequence[Op], request: Op) -> Finding:
     if any(state["role"] != "LEADING" or state["epoch"] != led[state.get("group")] for state in later):
         return Finding("Commands", "ok", "steps-down", "step_down", f"{host} stepped down")
     answer = request.value["evidence"][host].get("answer")
-    message = f"{host} was asked, and still leads" + ("; the command printed" if answer else "")
+    message = f"{host} was asked to step down, but is still leader" + ("; the command printed:" if answer else "")
     return Finding("Commands", "problem", "step-down-ignored", "step_down", message, quotes=(answer,) if answer else ())
 
 
 def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
     states = {op.process: op.value for op in ops if op.f == "stored" and set(op.value) - {"group"}}
     if not states:
-        message = f"no {epoch_word} and no vote could be read from the disk of a stopped server"
-        return Finding("Commands", "problem", "stored-empty", "stored", message, "Check its files and its patterns.")
+        message = f"could not read any {epoch_word} or vote from the disk of a stopped server"
+        return Finding(
+            "Commands", "problem", "stored-empty", "stored", message, "Check the files and patterns under [stored]."
+        )
     hosts = {entry["sid"]: host for host, entry in ops[0].value["ensemble"].items()}
 
     def describe(state: Mapping[str, object]) -> str:
@@ -328,7 +349,7 @@ def check_times(
         yield against_deadline("boot", boot_s, max(profile.timing.boot_deadline_s, start_timeout_s), "boot_s")
     for result in verdict.results:
         if result.checked and (took_s := _measured_s(result)):
-            yield against_deadline(result.name, took_s, result.stats["deadline_s"], "the bound")
+            yield against_deadline(result.name, took_s, result.stats["deadline_s"], "the deadline")
 
 
 def _boot_s(ops: Sequence[Op]) -> float | None:
@@ -350,21 +371,27 @@ def _check_failover(round_: Round, detect_s: float) -> Finding:
     subject = "failover after a kill" if round_.fault == KILL else "failover after a partition"
     if (round_.fault, round_.outcome) == (KILL, "no leader"):
         remedy = (
-            "Were the other servers voters yet? Many systems add a server as a learner, and promote it later. Make "
-            "`join` fail until then. If they were, raise the bound of `convergence`, or `detect_s` if you claim none."
+            "Check whether the other servers were already voters. Many systems add a server as a learner and promote "
+            "it later, so `join` should fail until the promotion is done. If they were voters, increase the "
+            "`convergence` deadline, or `detect_s` if you have not set that deadline."
         )
-        return Finding("Times", "note", "no-failover", subject, "the others elected no leader in time", remedy)
+        return Finding(
+            "Times", "note", "no-failover", subject, "the remaining servers did not elect a leader in time", remedy
+        )
     if round_.without_leader_ms is None:
         why = {
             "starved": "a host was short of CPU time",
             "not verified": "the fault did not take effect",
-            "no leader": "no new leader came",
+            "no leader": "no new leader was elected",
         }.get(round_.outcome, "no new leader was seen")
         return Finding("Times", "note", "failover-unmeasured", subject, f"not measured: {why}")
     took_s = round_.without_leader_ms / 1000
     message = f"{took_s:.1f} s; detect_s is {detect_s:g} s"
     if took_s > MARGIN * detect_s:
-        remedy = f"Raise detect_s to about {math.ceil(took_s)}, or most faults will end before they cause an election."
+        remedy = (
+            f"Increase detect_s to about {math.ceil(took_s)}. Otherwise most faults will end before they trigger an "
+            "election."
+        )
         return Finding("Times", "note", "detect-too-short", subject, message, remedy)
     return Finding("Times", "ok", "failover", subject, message)
 
@@ -375,7 +402,9 @@ def against_deadline(subject: str, took_s: float, deadline_s: float, name: str) 
     if took_s * MARGIN <= deadline_s:
         return Finding("Times", "ok", "within-deadline", subject, message)
     if took_s <= deadline_s:
-        return Finding("Times", "note", "deadline-tight", subject, message, "That leaves little room for a bad day.")
+        return Finding(
+            "Times", "note", "deadline-tight", subject, message, "That leaves little margin for a slower run."
+        )
     return Finding("Times", "note", "deadline-exceeded", subject, message)  # the verdict says whether that is excused
 
 
@@ -391,17 +420,17 @@ def check_guarantees(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, st
     run = ops[0].value
     opt_in = filter(catalog.is_opt_in, catalog.guarantees())
     names = [*run["unjudged"], *(name for name in opt_in if name not in run.get("claimed", ()))]
-    unenforced = {name: run["why"].get(name) or "the system does not claim it" for name in names}
+    unenforced = {name: run["why"].get(name) or "the system does not guarantee it" for name in names}
     for result in verdict.results:
         if result.name not in unenforced:
             yield _check_enforced(result, explicit=needs is not None)
         elif needs is None:
-            yield Finding("Guarantees", "note", "not-enforced", result.name, f"not judged: {unenforced[result.name]}")
+            yield Finding("Guarantees", "note", "not-enforced", result.name, f"not checked: {unenforced[result.name]}")
         elif result.name in needs:
             yield _check_unenforced(result, needs[result.name])
     for reason in verdict.inconclusive:
         if reason.guarantee is None:
-            yield Finding("Guarantees", "problem", reason.code, "the run is unknown", reason.message)
+            yield Finding("Guarantees", "problem", reason.code, "the run is inconclusive", reason.message)
 
 
 def _check_enforced(result: Result, *, explicit: bool) -> Finding:
@@ -409,17 +438,20 @@ def _check_enforced(result: Result, *, explicit: bool) -> Finding:
     reasons = "; ".join(result.reasons[:2])
     if not result.checked:
         level: Level = "problem" if explicit else "note"
-        return Finding("Guarantees", level, "cannot-check", result.name, f"cannot be judged: {reasons}")
+        return Finding("Guarantees", level, "cannot-check", result.name, f"cannot be checked: {reasons}")
     if result.violations:
-        remedy = "Compare this with the logs: so simple a fault more often shows a wrong description than a bug."
+        remedy = (
+            "Compare this with the logs. With such simple faults, a mistake in the system's description is more "
+            "likely than a real bug."
+        )
         return Finding(
-            "Guarantees", "problem", "violated", result.name, f"broken: {result.violations[0].message}", remedy
+            "Guarantees", "problem", "violated", result.name, f"violated: {result.violations[0].message}", remedy
         )
     if result.status == "not tested":
         return Finding("Guarantees", "note", "not-tested", result.name, f"not tested by these faults: {reasons}")
     if result.valid is True:
-        return Finding("Guarantees", "ok", "held", result.name, "judged, and held")
-    return Finding("Guarantees", "problem", "inconclusive", result.name, f"unknown: {reasons}")
+        return Finding("Guarantees", "ok", "held", result.name, "checked, and not violated")
+    return Finding("Guarantees", "problem", "inconclusive", result.name, f"inconclusive: {reasons}")
 
 
 def _check_unenforced(result: Result, lacks: str) -> Finding:
@@ -429,9 +461,9 @@ def _check_unenforced(result: Result, lacks: str) -> Finding:
     if stale := result.stats.get("stale"):  # without the claim, stale reads are only counted
         objections.append(f"this run had {plural(stale, 'stale read')}")
     if objections:
-        return Finding("Guarantees", "note", "not-enforced", result.name, f"not claimed; {objections[0]}")
+        return Finding("Guarantees", "note", "not-enforced", result.name, f"not enforced; {objections[0]}")
     took_s = _measured_s(result)
     value = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
-    remedy = f'If your system promises it, add {result.name} = "{value}" to [guarantees].'
-    remedy += " The client then has to answer `append`." * ("appends" in catalog.guarantees()[result.name].needs)
-    return Finding("Guarantees", "note", "could-enforce", result.name, "not claimed, but it could be judged", remedy)
+    remedy = f'If your system guarantees this, add {result.name} = "{value}" to [guarantees].'
+    remedy += " The client must then support `append`." * ("appends" in catalog.guarantees()[result.name].needs)
+    return Finding("Guarantees", "note", "could-enforce", result.name, "not enforced, but it could be checked", remedy)

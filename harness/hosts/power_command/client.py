@@ -42,7 +42,8 @@ def status(power_command: PowerCommand, host: str) -> str:
     output = _call(power_command.command, STATUS, host).strip()
     if output not in (RUNNING, FROZEN, OFF):
         raise HostError(
-            host, f"`{_command_line(power_command, STATUS, host)}` prints {output[:60]!r}, not running, frozen or off"
+            host,
+            f"`{_command_line(power_command, STATUS, host)}` printed {output[:60]!r}; expected running, frozen or off",
         )
     return output
 
@@ -53,11 +54,11 @@ def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str
     if power_command is not None:
         try:
             state = status(power_command, host)
-            reason = "" if state == RUNNING else f"it is {state}"
+            reason = "" if state == RUNNING else f"the host is {state}"
         except HostError as error:
             reason = error.message
     capabilities = power_command.capabilities if power_command is not None else ()
-    unsupported = reason or "only a host with a kernel of its own can lose its power (vms:3)"
+    unsupported = reason or "only a host with its own kernel can be powered off, such as a virtual machine (vms:3)"
     return {
         capability: "" if capability in capabilities and not reason else unsupported
         for capability in ("freeze", "power")
@@ -122,7 +123,7 @@ class PowerController:
         until = time.monotonic() + DEADLINE_S
         while state != STATUS_AFTER[verb]:
             if time.monotonic() > until:
-                raise HostError(host, f"it is {state} after `{_command_line(self._outside, verb, host)}`")
+                raise HostError(host, f"the host is {state} after `{_command_line(self._outside, verb, host)}`")
             time.sleep(0.1)
             state = status(self._outside, host)
         if verb not in UNDOES:
@@ -146,7 +147,7 @@ class PowerController:
                     target=self._send_heartbeats, args=(self._watchdog,), name="power-heartbeat", daemon=True
                 ).start()
             if not _send(self._watchdog, f"add {verb} {host}\n"):
-                raise HostError(host, "the watchdog that would undo it is gone; nothing was done")
+                raise HostError(host, "the fault was not injected, because the watchdog that would undo it has exited")
             self._pending_undos[verb, host] = None
 
     def _clear_undo(self, verb: str, host: str) -> None:
@@ -182,9 +183,9 @@ def _call(command: Sequence[str], verb: str, host: str) -> str:
             check=False, env=watchdog.environment(), errors="replace",
         )  # fmt: skip
     except subprocess.TimeoutExpired:
-        raise HostError(host, f"`{command_line}` did not end within {DEADLINE_S:.0f} s") from None
+        raise HostError(host, f"`{command_line}` timed out after {DEADLINE_S:.0f} s") from None
     except OSError as error:
-        raise HostError(host, f"`{command_line}` cannot be run: {error.strerror}") from None
+        raise HostError(host, f"cannot run `{command_line}`: {error.strerror}") from None
     if result.returncode != 0:
         output = " ".join(result.stderr.split())[-300:] or f"exit status {result.returncode}"
         raise HostError(host, f"`{command_line}` failed: {output}")

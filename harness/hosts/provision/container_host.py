@@ -136,7 +136,7 @@ def prepare(directory: str, image: str) -> None:
             failures.append(f"{engine.name}: {error}")
         if not engine.cgroups:
             linux.detach(CGROUPS)
-    raise NoEngine(f"no container starts on this machine ({'; '.join(failures)})")
+    raise NoEngine(f"cannot start a container on this machine ({'; '.join(failures)})")
 
 
 def make(directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
@@ -148,7 +148,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
     until = time.monotonic() + STEP_DEADLINE_S
     while not _sshd_listens(pid):
         if time.monotonic() > until:
-            raise OSError(f"its sshd did not listen within {STEP_DEADLINE_S:.0f} s")
+            raise OSError(f"the container's sshd was not listening after {STEP_DEADLINE_S:.0f} s")
         time.sleep(0.005)
     linux.report_ready(report, name, pid)
 
@@ -205,7 +205,7 @@ def _run(*command: str) -> str:
 
 def _last_line(output: str) -> str:
     lines = [line for line in output.splitlines() if line.strip() and "--help" not in line]
-    return lines[-1][-300:] if lines else "it gave no reason"
+    return lines[-1][-300:] if lines else "no error message"
 
 
 def _sshd_listens(pid: int) -> bool:

@@ -25,9 +25,11 @@ class ContainersProvisioner(LabProvisioner):
     tools: tuple[MissingTool, ...] = (
         *TOOLS,
         TOOL,
-        MissingTool("nc", "the way to a container's login", "netcat-openbsd"),
+        MissingTool("nc", "SSH connections to the containers", "netcat-openbsd"),
     )
-    engine: tuple[MissingTool, ...] = tuple(MissingTool(tool, "the containers", tool) for tool in ("podman", "crun"))
+    engine: tuple[MissingTool, ...] = tuple(
+        MissingTool(tool, "running the containers", tool) for tool in ("podman", "crun")
+    )
     """What to install on a machine that has no engine at all."""
 
     def missing_tools(self) -> Sequence[MissingTool]:
@@ -50,7 +52,11 @@ class ContainersProvisioner(LabProvisioner):
     def pending_build(self, spec: HostSpec) -> str:
         """See `interface.SupportsBuild`."""
         recipe = self.recipe(spec.image)
-        return "" if recipe.is_built else f"building the image {recipe.name}, once; that takes some minutes"
+        return (
+            ""
+            if recipe.is_built
+            else f"building the image {recipe.name}; this takes a few minutes, and happens only once"
+        )
 
     def image(self, spec: HostSpec) -> str:
         """The folder of the image, which is built if it is not there."""

@@ -43,7 +43,7 @@ PACKAGES = ("openssh-server", "python3", "nftables", "iproute2", "procps", "sudo
 CLEANUP_S = 30.0
 """Maximum seconds for a build that was interrupted to clean up."""
 BUILD_DEADLINE_S = 1200
-TOOL = MissingTool("mmdebstrap", "the containers' files", "mmdebstrap")
+TOOL = MissingTool("mmdebstrap", "building the hosts' image", "mmdebstrap")
 
 _MMDEBSTRAP = (
     *("mmdebstrap", "--variant=minbase", "--dpkgopt=force-unsafe-io"),
@@ -95,12 +95,10 @@ class Recipe:
         """The recipe of "trixie+zookeeper", "trixie" or "+zookeeper".  Raises UsageError."""
         release, *packages = text.split("+")
         if release and release not in RELEASES:
-            raise UsageError(
-                f"{release[:40]!r} is not a release of Debian that hosts can be made of: {', '.join(RELEASES)}"
-            )
+            raise UsageError(f"{release[:40]!r} is not a supported Debian release; choose from {', '.join(RELEASES)}")
         for package in packages:
             if not _PACKAGE.fullmatch(package):
-                raise UsageError(f"{package[:40]!r} is not the name of a package")
+                raise UsageError(f"{package[:40]!r} is not a valid package name")
         return cls(release or RELEASES[0], tuple(sorted({*packages} - {*PACKAGES})), boots)
 
     @property
@@ -130,7 +128,7 @@ class Recipe:
                 with contextlib.suppress(OSError):  # another process may have been faster
                     (scratch / "files").rename(path)
         if not path.is_dir():
-            raise HarnessError(f"the image {self.name} cannot be kept in {path.parent}")
+            raise HarnessError(f"cannot save the image {self.name} in {path.parent}")
         return path
 
     def _build(self, scratch: Path) -> None:
@@ -185,7 +183,8 @@ class Image:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise UsageError(
-                f"hosts use the image {self.path.name}", remedy="`onethrone hosts list` shows them."
+                f"the image {self.path.name} is in use by running hosts",
+                remedy="Run `onethrone hosts list` to see them.",
             ) from None
         else:
             with _scratch_dir() as scratch:
@@ -216,7 +215,7 @@ def _scratch_dir() -> Iterator[Path]:
     try:
         folder.mkdir(parents=True)
     except OSError as error:
-        raise UsageError(f"images cannot be kept in {images_dir}: {error.strerror}") from None
+        raise UsageError(f"cannot save images in {images_dir}: {error.strerror}") from None
     lock = os.open(folder, os.O_RDONLY)
     fcntl.flock(lock, fcntl.LOCK_EX)
     try:
@@ -268,11 +267,11 @@ def _run(command: Sequence[str], scratch: Path) -> None:
                 )
             )
         except subprocess.TimeoutExpired as error:
-            raise UsageError(f"no image can be made: {command[0]} took longer than {error.timeout:.0f} s") from None
+            raise UsageError(f"cannot build the image: {command[0]} took longer than {error.timeout:.0f} s") from None
         output.seek(0)
         lines = output.read().decode(errors="replace").splitlines()
     if code:
         reasons = [line for line in lines if line.startswith(("dpkg: error", "E:", "tar:"))] or lines[-1:]
-        reason = reasons[0].removeprefix("E: ")[:300] if reasons else f"{command[0]} ended with {code}"
-        problem = f"no image can be made: {reason}"
+        reason = reasons[0].removeprefix("E: ")[:300] if reasons else f"{command[0]} exited with code {code}"
+        problem = f"cannot build the image: {reason}"
         raise restrictions.refusal(problem) if restrictions.are_in_force() else UsageError(problem)

@@ -34,14 +34,14 @@ HOSTS_MAX = 50
 
 @dataclass(frozen=True)
 class HostSpec:
-    """Which hosts are wanted.
+    """Describes which hosts are wanted.
 
     Attributes:
         scheme: The scheme of their provisioner, such as "lab".
-        names: Their names, in the order of the servers' ids.
-        provisioned: Whether the provisioner creates them.  Otherwise they exist already, and outlive every run.
-        ssh_config: The OpenSSH config of hosts that exist already; None is the user's own.
-        image: What the hosts are created from, in the provisioner's own syntax; empty for its default.
+        names: The host names, in the order of the server IDs.
+        provisioned: Whether the provisioner creates the hosts. If False, they already exist and outlive every run.
+        ssh_config: The OpenSSH config for existing hosts. None means the user's own config.
+        image: The image to create the hosts from, in the provisioner's own syntax. Empty means its default.
     """
 
     scheme: str
@@ -52,7 +52,7 @@ class HostSpec:
 
     @property
     def text(self) -> str:
-        """The string that parses to this spec, apart from `ssh_config`."""
+        """The string that parses to this spec. It does not include `ssh_config`."""
         if not self.provisioned:
             return ",".join(self.names)
         return f"{self.scheme}:{len(self.names)}{self.image and '@'}{self.image}"
@@ -71,11 +71,12 @@ class HostSpec:
 
 @dataclass(frozen=True)
 class PowerCommand:
-    """The command that freezes whole hosts and cuts their power (`docs/faults.md`, "Faults of whole hosts").
+    """A command that freezes whole hosts and cuts their power (see `docs/faults.md`).
 
     Attributes:
-        command: Its argv.  A verb (freeze, thaw, power-off, power-on or status) and a host's name are appended.
-        capabilities: What it supports: "freeze", "power" or both.
+        command: The command's argv. Onethrone appends a verb (freeze, thaw, power-off, power-on or status) and a host
+            name.
+        capabilities: What the command supports: "freeze", "power" or both.
     """
 
     command: tuple[str, ...]
@@ -84,15 +85,16 @@ class PowerCommand:
 
 @dataclass(frozen=True)
 class Hosts:
-    """Hosts that are up.
+    """A set of running hosts.
 
     Attributes:
-        names: Their names, in the order of the servers' ids.
-        ssh_config: An OpenSSH config (ssh_config(5)) that knows every name; None is the user's own.
-        addresses: By name, the IP address that the other hosts reach.  A host that is not in it is asked for its own.
-        directory: Where the provisioner keeps its files, and what `down` takes; None if it created nothing.
-        power_command: The command that freezes them and cuts their power, if there is one.
-        alike: Whether they were just made from the same files, so that a check of one holds for all.
+        names: The host names, in the order of the server IDs.
+        ssh_config: An OpenSSH config (ssh_config(5)) that defines every host. None means the user's own config.
+        addresses: Maps each host name to the IP address at which the other hosts reach it. Onethrone discovers the
+            address of any host that is not listed.
+        directory: Where the provisioner keeps its files. Pass it to `down`. None if the provisioner created nothing.
+        power_command: The command that freezes the hosts and cuts their power, if there is one.
+        alike: Whether the hosts were just created from the same files, so that checking one of them is enough.
     """
 
     names: tuple[str, ...]
@@ -105,12 +107,12 @@ class Hosts:
 
 @dataclass(frozen=True)
 class MissingTool:
-    """A program that a provisioner needs and this machine lacks.
+    """A program that a provisioner needs, but that is not installed on this machine.
 
     Attributes:
         tool: The name of the program, such as "sshd".
-        why: What it is needed for, such as "each host's login".
-        package: The Debian package that has it.
+        why: What it is needed for, as a noun phrase such as "SSH logins to the hosts".
+        package: The Debian package that provides it.
     """
 
     tool: str
@@ -120,13 +122,13 @@ class MissingTool:
 
 @dataclass(frozen=True)
 class RunningHosts:
-    """The hosts of one `up` that are still there, as `onethrone hosts list` shows them.
+    """The hosts from one call to `up` that are still running, as `onethrone hosts list` shows them.
 
     Attributes:
-        directory: What `down` takes to remove them.
-        hosts: What `up` returned.
-        owner_pid: The process that they end with; 0 if they are persistent.
-        users: The live processes that need them, such as "process 4711 (onethrone run --hosts lab:5)".
+        directory: The directory to pass to `down` to remove the hosts.
+        hosts: The value that `up` returned.
+        owner_pid: The process whose exit removes the hosts, or 0 if they are persistent.
+        users: The running processes that use the hosts, such as "process 4711 (onethrone run --hosts lab:5)".
     """
 
     directory: Path
@@ -136,13 +138,13 @@ class RunningHosts:
 
 
 class Provisioner(Protocol):
-    """Creates hosts of one kind.  One instance serves all callers in a process."""
+    """Creates one type of hosts. A single instance serves all callers in a process."""
 
     scheme: str
-    """The word before the colon of "lab:5"."""
+    """The host type: the word before the colon in "lab:5"."""
 
     def parse(self, text: str) -> HostSpec:
-        """Check a string that names hosts of this kind.  This creates nothing.
+        """Parse and validate a string that asks for hosts of this type. This creates nothing.
 
         Args:
             text: The whole string, with the scheme, such as "lab:5".
@@ -155,55 +157,58 @@ class Provisioner(Protocol):
         """
 
     def missing_tools(self) -> Sequence[MissingTool]:
-        """Check this machine, before `up` is called.
+        """Check that this machine has the required programs. This is called before `up`.
 
         Returns:
-            The programs that it lacks to create hosts of this kind; empty if it has all.
+            The programs that are missing, if any.
         """
 
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
-        """Create the hosts, and return when each accepts SSH logins.
+        """Create the hosts, and return once all of them accept SSH logins.
 
         Args:
-            spec: What `parse` returned, perhaps with fewer names.
-            directory: Where to keep the hosts' files.  Default: a new directory.
-            persistent: Whether the hosts stay until `down`.  Otherwise they also end with this process (rule 2).
+            spec: The result of `parse`, possibly with fewer names.
+            directory: Where to keep the hosts' files. Default: a new directory.
+            persistent: Whether the hosts keep running until `down` is called. Otherwise they must also be removed when
+                this process exits, even if it is killed.
 
         Returns:
-            The hosts, with the `directory` that `down` takes.
+            The hosts, including the `directory` to pass to `down`.
 
         Raises:
-            UsageError: The directory is taken, or this machine cannot create such hosts.
-            HarnessError: It should have worked, and did not.
+            UsageError: The directory is in use, or this machine cannot create such hosts.
+            HarnessError: Creating the hosts failed unexpectedly.
         """
 
     def down(self, directory: Path) -> bool:
-        """Remove hosts and every trace of them.  It may be called twice, and from another process (rule 3).
+        """Remove the hosts and all their files.
+
+        This must be safe to call twice, and from another process after the one that created the hosts was killed.
 
         Args:
-            directory: The `directory` of the hosts.  It may belong to another provisioner, or to none.
+            directory: The `directory` of the hosts. It may belong to another provisioner, or to none.
 
         Returns:
-            Whether hosts of this kind were there.
+            Whether the directory contained hosts of this type.
 
         Raises:
             HarnessError: Something could not be removed.
         """
 
     def list(self) -> Sequence[RunningHosts]:
-        """Find the hosts of this kind that are up on this machine.
+        """Find the hosts of this type that are running on this machine.
 
         Returns:
-            One entry for each `up`, as far as this user may see them.
+            One entry for each call to `up` whose hosts are visible to this user.
         """
 
 
 @runtime_checkable
 class SupportsBuild(Protocol):
-    """Optional for a provisioner: it may first have to build something, such as an image, which takes minutes."""
+    """An optional interface for provisioners that may first need a slow build, such as of an image."""
 
     def pending_build(self, spec: HostSpec) -> str:
-        """Say what `up` will have to build, so that the user knows why it takes long.
+        """Describe what `up` has to build, so that the user knows why it is slow.
 
         Args:
             spec: The hosts that `up` is about to create.
@@ -229,26 +234,27 @@ def parse_count(text: str) -> int:
     # The length is checked first: int() of a million digits takes its time.
     if re.fullmatch(r"0*[0-9]{1,4}", digits, re.ASCII) and 1 <= int(digits) <= HOSTS_MAX:
         return int(digits)
-    problem = f"{digits[:20]!r} is not one" if digits else "it is missing"
+    problem = f"not {digits[:20]!r}" if digits else "but it is missing"
     raise UsageError(
-        f"{text[:40]}: the number of hosts has to be from 1 to {HOSTS_MAX}; {problem}", remedy=f"Give {scheme}:5, say."
+        f"{text[:40]}: the number of hosts must be from 1 to {HOSTS_MAX}, {problem}",
+        remedy=f"For example, use {scheme}:5.",
     )
 
 
 def refuse_missing(scheme: str, missing: Sequence[MissingTool]) -> None:
-    """Fail if this machine lacks programs.
+    """Raise an error if required programs are missing on this machine.
 
     Args:
-        scheme: The kind of hosts that need them.
-        missing: What `Provisioner.missing_tools` returned.
+        scheme: The host type that needs the programs.
+        missing: The result of `Provisioner.missing_tools`.
 
     Raises:
-        UsageError: `missing` is not empty.  The error names each program, and how to install it.
+        UsageError: `missing` is not empty. The error names each program, and says how to install it.
     """
     if missing:
         packages = " ".join(sorted({program.package for program in missing}))
         raise UsageError(
-            f"this machine cannot make {scheme} hosts: "
-            + "; ".join(f"no {program.tool} ({program.why})" for program in missing),
-            remedy=f"Install what is missing, as root: apt-get install {packages}",
+            f"cannot create {scheme} hosts on this machine: "
+            + "; ".join(f"{program.tool} is missing (needed for {program.why})" for program in missing),
+            remedy=f"Install the missing packages as root: apt-get install {packages}",
         )

@@ -53,11 +53,11 @@ _SUPERVISOR = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
 _ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
 TOOLS = (
     MissingTool("ip", "the hosts' network", "iproute2"),
-    MissingTool("nsenter", "the way into a host", "util-linux"),
-    MissingTool("unshare", "a user's own namespaces", "util-linux"),
-    MissingTool("ssh-keygen", "the hosts' keys", "openssh-client"),
+    MissingTool("nsenter", "entering a host's namespaces", "util-linux"),
+    MissingTool("unshare", "creating user namespaces", "util-linux"),
+    MissingTool("ssh-keygen", "the hosts' SSH keys", "openssh-client"),
 )
-_TOOLS_WITHOUT_ROOT = (MissingTool("newuidmap", "namespaces without root", "uidmap"),)
+_TOOLS_WITHOUT_ROOT = (MissingTool("newuidmap", "creating namespaces without root", "uidmap"),)
 
 
 @dataclass
@@ -101,7 +101,7 @@ class Lab:
         should have worked, and did not.
         """
         if not 1 <= hosts <= HOSTS_MAX:
-            raise UsageError(f"a lab of {hosts} hosts", remedy=f"Ask for 1 to {HOSTS_MAX}.")
+            raise UsageError(f"a lab cannot have {hosts} hosts", remedy=f"Choose a number from 1 to {HOSTS_MAX}.")
         path = _choose_directory(directory)
         restrictions.require_user_namespace()
         for other in DEFAULT_PARENT.glob(f"{PREFIX}*"):
@@ -150,7 +150,9 @@ class Lab:
             pids = _in_order(facts["hosts"])
         except (OSError, ValueError, KeyError):
             raise UsageError(
-                "no lab is up here", where=str(path), remedy="`onethrone hosts list` names those that are."
+                "no lab is running in this directory",
+                where=str(path),
+                remedy="Run `onethrone hosts list` to see the running labs.",
             ) from None
         lab = cls(
             path,
@@ -162,9 +164,9 @@ class Lab:
         )
         if not _is_supervisor(lab.supervisor_pid, path):
             raise UsageError(
-                "the lab here has died",
+                "the lab in this directory has died",
                 where=str(path),
-                remedy=f"`onethrone hosts down --dir {path}` removes what is left of it.",
+                remedy=f"Run `onethrone hosts down --dir {path}` to remove what is left of it.",
             )
         return lab
 
@@ -180,7 +182,9 @@ class Lab:
             try:
                 self._process.wait(DOWN_DEADLINE_S)
             except subprocess.TimeoutExpired:
-                raise HarnessError(f"the lab in {self.directory} did not end (process {self.supervisor_pid})") from None
+                raise HarnessError(
+                    f"the lab in {self.directory} did not shut down (process {self.supervisor_pid})"
+                ) from None
 
     def __enter__(self) -> Lab:
         return self
@@ -228,8 +232,10 @@ def end(directory: Path, supervisor_pid: int | None = None) -> None:
         except OSError:
             supervisor_pid = None
         except (ValueError, KeyError, TypeError):
-            problem = "its lab.json is not a lab's, so nothing was removed"
-            raise UsageError(problem, where=str(directory), remedy="`onethrone hosts list` shows what is up.") from None
+            problem = "lab.json in this directory does not describe a lab, so nothing was removed"
+            raise UsageError(
+                problem, where=str(directory), remedy="Run `onethrone hosts list` to see the running labs."
+            ) from None
     if supervisor_pid is not None and _is_supervisor(supervisor_pid, directory):
         with contextlib.suppress(ProcessLookupError):
             os.kill(supervisor_pid, signal.SIGTERM)
@@ -240,7 +246,7 @@ def end(directory: Path, supervisor_pid: int | None = None) -> None:
         _sweep(directory)
     if (directory / "lab.json").exists():
         raise HarnessError(
-            f"the lab in {directory} cannot be removed", remedy="Another user made it: end it as that user."
+            f"cannot remove the lab in {directory}", remedy="Another user created it. Remove it as that user."
         )
 
 
@@ -255,7 +261,7 @@ class LabProvisioner:
     """See `interface.Provisioner`."""
 
     scheme = "lab"
-    tools: tuple[MissingTool, ...] = (*TOOLS, MissingTool("sshd", "each host's login", "openssh-server"))
+    tools: tuple[MissingTool, ...] = (*TOOLS, MissingTool("sshd", "SSH logins to the hosts", "openssh-server"))
 
     def __init__(self) -> None:
         self._labs: dict[Path, Lab] = {}
@@ -363,7 +369,7 @@ def _command_line(pid: int) -> str:
     try:
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
     except OSError:
-        return "it has just ended"
+        return "already exited"
     name = os.path.basename(os.fsdecode(argv[0]))
     return " ".join([name, *map(os.fsdecode, argv[1:])])[:120]
 
@@ -406,19 +412,25 @@ def _choose_directory(directory: Path | str | None) -> Path:
         return DEFAULT_PARENT / f"{PREFIX}{secrets.token_hex(6)}"
     path = Path(os.path.realpath(directory))
     if any(character.isspace() or character in ":,\"'%$\\" for character in str(path)):
-        remedy = "Choose one without spaces, quotes, and the characters : , % $ \\"
-        raise UsageError("an OpenSSH config cannot name this directory", where=str(path), remedy=remedy)
+        remedy = "Choose a path without spaces, quotes, or any of these characters: : , % $ \\"
+        raise UsageError("this path cannot be used in an OpenSSH config", where=str(path), remedy=remedy)
     if Path("/var/lib") in (path, *path.parents):
-        raise UsageError("a lab cannot be kept below /var/lib, which its hosts see", where=str(path))
+        raise UsageError(
+            "a lab cannot be created under /var/lib, because that directory is visible to its hosts", where=str(path)
+        )
     try:
         entry = next(path.iterdir(), None) if path.exists() else None
     except OSError as error:
-        problem = f"no lab can be kept here: {error.strerror}"
+        problem = f"cannot create a lab in this directory: {error.strerror}"
         raise UsageError(problem, where=str(path), remedy="Choose another --dir.") from None
     if entry is not None:
         is_lab = (path / "lab.json").exists()
-        remedy = f"`onethrone hosts down --dir {path}` ends it." if is_lab else "Choose another --dir."
-        problem = "a lab is here already" if is_lab else f"the directory is not empty: {entry.name} is in it"
+        remedy = f"Run `onethrone hosts down --dir {path}` to remove it." if is_lab else "Choose another --dir."
+        problem = (
+            "this directory already contains a lab"
+            if is_lab
+            else f"the directory is not empty: it contains {entry.name}"
+        )
         raise UsageError(problem, where=str(path), remedy=remedy)
     return path
 
@@ -431,7 +443,9 @@ def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, de
     if key in answer:
         return answer[key]
     if answer.get("taken"):
-        raise UsageError(f"no lab can be kept here: {answer['error']}", where=str(path), remedy="Choose another --dir.")
+        raise UsageError(
+            f"cannot create a lab in this directory: {answer['error']}", where=str(path), remedy="Choose another --dir."
+        )
     if answer.get("no_engine"):
         remedy = Message("Install podman and crun, or use ", Option("hosts", "lab:5"), ", which needs neither.")
         raise UsageError(answer["error"], remedy=remedy)
@@ -439,7 +453,7 @@ def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, de
     output = stderr.read().decode(errors="replace").strip()
     with contextlib.suppress(OSError):
         output += (path / "lab.log").read_text(errors="replace").strip()
-    raise _startup_error(answer.get("error") or output or f"it reported nothing within {deadline_s:.0f} s")
+    raise _startup_error(answer.get("error") or output or f"no response within {deadline_s:.0f} s")
 
 
 # --- when it does not work --------------------------------------------------------------------------------------------
@@ -449,4 +463,4 @@ def _startup_error(message: str) -> Exception:
     """The error for a lab that did not start.  `message` quotes the kernel or a tool, such as `unshare`."""
     if "ermission" in message or "not permitted" in message or restrictions.are_in_force():
         return restrictions.refusal(message)
-    return HarnessError(f"the lab did not come up: {message}")
+    return HarnessError(f"the lab did not start: {message}")

@@ -91,8 +91,8 @@ def _become_resolver(source: bytes, addresses: dict[str, str], report: socket.so
     python = shutil.which("python3", path=linux.PATH)
     if python is None:
         raise OSError(
-            "it has no python3. A host cannot see a Python in a home folder, so install the distribution's as well "
-            "(Debian: apt-get install python3)"
+            "python3 was not found. Lab hosts cannot see a Python in a home directory, so also install your "
+            "distribution's Python (Debian: apt-get install python3)"
         )
     Path(RESOLVER_PROGRAM).write_bytes(source)
     report.set_inheritable(True)

@@ -48,7 +48,7 @@ def _check(result: int, description: str) -> None:
 
 
 def unshare(flags: int, description: str) -> None:
-    _check(_LIBC.unshare(flags), f"a new {description} namespace")
+    _check(_LIBC.unshare(flags), f"cannot create a {description} namespace")
 
 
 def pidfd_open(pid: int) -> int:
@@ -76,7 +76,7 @@ def set_read_only(path: str, read_only: bool, recursive: bool) -> None:
     )
     flags = _AT_RECURSIVE if recursive else 0
     result = _LIBC.syscall(_SYS_MOUNT_SETATTR, _AT_FDCWD, os.fsencode(path), flags, attributes, len(attributes))
-    _check(result, f"mount_setattr {path} (Linux 5.12 or later)")
+    _check(result, f"mount_setattr {path} (requires Linux 5.12 or later)")
 
 
 def ip(lines: Sequence[str], inside: int = 0) -> None:

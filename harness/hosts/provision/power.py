@@ -49,7 +49,7 @@ class QemuMonitor:
                 return answer["return"]
             if "error" in answer:
                 raise OSError(f"qemu: {answer['error'].get('desc')}")
-        raise OSError("qemu has ended")
+        raise OSError("qemu has exited")
 
 
 NS_GET_PARENT = 0xB702
@@ -78,7 +78,7 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
         until = time.monotonic() + STOP_DEADLINE_S
         while running := [pid for pid in _processes(init_pid) if _runs(pid)]:
             if time.monotonic() > until:
-                raise OSError(f"process {running[0]} does not stop")
+                raise OSError(f"process {running[0]} did not stop")
             stopped = sorted({*stopped, *running})
             stopped_file.write_text(json.dumps(stopped))
             # A traced process stops only while its tracer runs (`nemesis.injector.disk.restarts`).
@@ -89,7 +89,7 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
         stopped_file.unlink(missing_ok=True)
         stopped = []
     elif verb in ("power-off", "power-on"):
-        raise OSError("this host has no power of its own; a virtual machine has (vms:3)")
+        raise OSError("this host cannot be powered off or on; use virtual machines (vms:3)")
     return "frozen" if stopped else "running"
 
 

@@ -61,10 +61,10 @@ def provisioner(scheme: str) -> Provisioner:
         return ours
     entries = list(entry_points(group=GROUP, name=scheme))
     if not entries:
-        raise UsageError(f"there is no kind of host {scheme!r}{_nearest(scheme)}")
+        raise UsageError(f"unknown host type {scheme!r}{_nearest(scheme)}")
     if len(entries) > 1:
         targets = " and ".join(entry.value for entry in entries)
-        raise UsageError(f"two packages make {scheme} hosts: {targets}", remedy="Uninstall one of them.")
+        raise UsageError(f"more than one package provides {scheme} hosts: {targets}", remedy="Uninstall one of them.")
     return _load(entries[0])
 
 
@@ -76,8 +76,8 @@ def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
     spec = provisioner(scheme).parse(text.strip())
     if spec.provisioned and ssh_config is not None:
         raise UsageError(
-            f"{text}: hosts that are made here have an OpenSSH config of their own",
-            remedy="Leave out the OpenSSH config, or name hosts that exist.",
+            f"{text}: hosts that Onethrone creates have their own OpenSSH config",
+            remedy="Omit the OpenSSH config, or specify existing hosts.",
         )
     return replace(spec, ssh_config=ssh_config)
 
@@ -109,8 +109,8 @@ def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool 
         yield hosts
     finally:
         if keep and hosts.directory is not None:
-            log(f"the hosts stay up: ssh -F {hosts.ssh_config} {hosts.names[0]}")
-            log(f"`onethrone hosts down --dir {hosts.directory}` removes them")
+            log(f"keeping the hosts running; to log in: ssh -F {hosts.ssh_config} {hosts.names[0]}")
+            log(f"to remove them: onethrone hosts down --dir {hosts.directory}")
         elif hosts.directory is not None:
             provisioner(spec.scheme).down(hosts.directory)
 
@@ -120,18 +120,18 @@ def _load(entry: EntryPoint) -> Provisioner:
         loaded: Provisioner = entry.load()
     except Exception as error:  # a package of somebody else's: whatever it raises is a reason why it cannot be used
         raise UsageError(
-            f"{entry.value}, which makes {entry.name} hosts, cannot be loaded: {describe_unexpected(error)}",
-            remedy="Repair or uninstall the package that declares it.",
+            f"cannot load {entry.value}, which provides {entry.name} hosts: {describe_unexpected(error)}",
+            remedy="Fix or uninstall the package that declares it.",
         ) from error
     if lacking := [name for name in _REQUIRED if not hasattr(loaded, name)]:
         raise UsageError(
-            f"{entry.value} is not a provisioner: it has no {', '.join(lacking)}",
+            f"{entry.value} is not a provisioner: it is missing {', '.join(lacking)}",
             remedy="See `onethrone.hosts.Provisioner`.",
         )
     if loaded.scheme != entry.name:
         raise UsageError(
-            f"{entry.value} calls its scheme {loaded.scheme!r}, and its entry point {entry.name!r}",
-            remedy="They have to be the same: repair the package that declares it.",
+            f"{entry.value} has the scheme {loaded.scheme!r}, but its entry point is named {entry.name!r}",
+            remedy="The two names must match. Fix the package that declares it.",
         )
     return loaded
 
@@ -139,4 +139,4 @@ def _load(entry: EntryPoint) -> Provisioner:
 def _nearest(scheme: str) -> str:
     names = schemes()
     close = difflib.get_close_matches(scheme, names, n=1)
-    return f" (did you mean {close[0]}?)" if close else f" (there are: {', '.join(names)})"
+    return f" (did you mean {close[0]}?)" if close else f" (available: {', '.join(names)})"

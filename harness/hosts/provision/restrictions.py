@@ -56,10 +56,14 @@ def _failure_of(command: list[str]) -> str:
 def refusal(failure: str) -> UsageError:
     """The error for an attempt to make namespaces that ended with `failure`: a line for each restriction."""
     is_root = os.geteuid() == 0
-    problem = "root may not make namespaces here" if is_root else "hosts cannot be made without root here"
-    fallback = "In a container, start it with --privileged." + ("" if is_root else " Otherwise, run as root.")
+    problem = (
+        "root is not allowed to create namespaces on this machine"
+        if is_root
+        else "cannot create hosts without root on this machine"
+    )
+    fallback = "If this is a container, start it with --privileged." + ("" if is_root else " Otherwise, run as root.")
     lines = list(_restrictions(is_root)) or [fallback]
-    other_way = Message("Or use hosts that exist: ", Option("hosts", "n1,n2,n3"), ".")
+    other_way = Message("Or use existing hosts: ", Option("hosts", "n1,n2,n3"), ".")
     return UsageError(joined("\n", [f"{problem} ({failure})", *lines, other_way]))
 
 
@@ -69,9 +73,12 @@ def _restrictions(is_root: bool) -> Iterator[str]:
             yield f"{name} is {forbidding}. To allow namespaces, run: sudo sysctl -w {name}={allowing}"
     status = dict(re.findall(r"^(\w+):\s*(\w+)$", _read("/proc/self/status"), re.MULTILINE))
     if not int(status.get("CapBnd", "-1"), 16) >> _CAP_SYS_ADMIN & 1 or status.get("Seccomp") == "2":
-        yield "A seccomp filter or a missing CAP_SYS_ADMIN may forbid them. In Docker, use --privileged."
+        yield "A seccomp filter or a missing CAP_SYS_ADMIN may be blocking namespaces. In Docker, use --privileged."
     if not is_root and status.get("NoNewPrivs") == "1":
-        yield "This process has no_new_privs, so newuidmap cannot work. Start its container or service without that."
+        yield (
+            "This process has no_new_privs set, so newuidmap cannot work. Start its container or service without "
+            "that setting."
+        )
     if remedy := missing_ids():
         yield remedy
 

@@ -23,14 +23,14 @@ class SshConfigProvisioner:
         """The names behind the scheme, with commas between them."""
         names = tuple(name.strip() for name in text.partition(":")[2].split(",") if name.strip())
         if not names:
-            raise UsageError("no host is named", remedy="Give the names of hosts with commas between them: n1,n2,n3.")
+            raise UsageError("no hosts were specified", remedy="Separate the host names with commas: n1,n2,n3.")
         for name in names:
             if ":" in name or name.startswith("-") or any(character.isspace() for character in name):
-                remedy = "Give names; ports and addresses belong in the OpenSSH config (Port, HostName)."
-                raise UsageError(f"{name!r} is not the name of a host", remedy=remedy)
+                remedy = "Use plain host names. Ports and addresses belong in the OpenSSH config (Port, HostName)."
+                raise UsageError(f"{name!r} is not a valid host name", remedy=remedy)
         duplicates = [name for name in dict.fromkeys(names) if names.count(name) > 1]
         if duplicates:
-            raise UsageError(f"{', '.join(duplicates)}: a host is named twice", remedy="Name each host once.")
+            raise UsageError(f"duplicate host name: {', '.join(duplicates)}", remedy="List each host only once.")
         return HostSpec(self.scheme, names, provisioned=False)
 
     def missing_tools(self) -> Sequence[MissingTool]:
@@ -40,7 +40,7 @@ class SshConfigProvisioner:
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         """The hosts as they are.  UsageError when something would have to be made."""
         if directory is not None or persistent:
-            raise UsageError(f"{spec.text}: these hosts exist; there is nothing to make")
+            raise UsageError(f"{spec.text}: these hosts already exist, so there is nothing to create")
         return Hosts(spec.names, spec.ssh_config)
 
     def down(self, directory: Path) -> bool:

@@ -150,7 +150,7 @@ def _lock(directory: str, within_s: float) -> int:
     status = os.fstat(lock)
     if status.st_uid != os.geteuid() or status.st_mode & stat.S_IWOTH:  # an ssh_config there may run any command
         os.close(lock)
-        raise PermissionError(f"another user may write to {directory}")
+        raise PermissionError(f"{directory} is writable by another user")
     while True:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -228,9 +228,9 @@ def _wait_for_hosts(reports: socket.socket, hosts: int, deadline_s: float, stop_
     while len(pids) < hosts or not bridged:
         for descriptor, _ in stop_events.poll(max(0.0, until - time.monotonic()) * 1000):
             if descriptor != reports.fileno():
-                raise _Failed("the lab was ended before it was up")
+                raise _Failed("the lab was stopped while it was starting")
         if time.monotonic() > until:
-            raise _Failed(f"not every host was ready after {deadline_s:.0f} s: only {len(pids)} of {hosts}")
+            raise _Failed(f"only {len(pids)} of {hosts} hosts were ready after {deadline_s:.0f} s")
         try:
             data, ancillary, _, _ = reports.recvmsg(1 << 16, socket.CMSG_SPACE(12), socket.MSG_DONTWAIT)
         except BlockingIOError:
@@ -243,7 +243,7 @@ def _wait_for_hosts(reports: socket.socket, hosts: int, deadline_s: float, stop_
         elif kind == "no-engine":
             raise container_host.NoEngine(text)
         else:
-            raise _Failed(text or "the hosts ended while they were made")
+            raise _Failed(text or "the hosts exited while they were being created")
     stop_events.unregister(reports)
     return pids
 
@@ -293,7 +293,7 @@ def _wait_for_files(stop_events: select.poll) -> None:
     stop_events.register(0, select.POLLIN)
     ready = [descriptor for descriptor, _ in stop_events.poll(FILES_DEADLINE_S * 1000)]
     if ready != [0] or os.read(0, 16) != b"go\n":
-        raise _Failed("the lab was ended before it was up")
+        raise _Failed("the lab was stopped while it was starting")
     stop_events.unregister(0)
 
 

@@ -63,7 +63,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
     until = time.monotonic() + READY_DEADLINE_S
     while not _sshd_answers(f"{network}.{number}"):
         if time.monotonic() > until or not os.path.exists(f"/proc/{pid}"):
-            raise OSError(f"it did not boot: {_log_tail(host_dir)}")
+            raise OSError(f"the virtual machine did not boot: {_log_tail(host_dir)}")
         time.sleep(0.1)
     linux.report_ready(report, name, pid)
 
@@ -127,4 +127,4 @@ def _log_tail(host_dir: str) -> str:
         if os.path.exists(f"{host_dir}/{name}"):
             with open(f"{host_dir}/{name}", errors="replace") as file:
                 output += file.read()[-300:]
-    return " ".join(output.split()) or "it printed nothing"
+    return " ".join(output.split()) or "no output"

@@ -20,9 +20,9 @@ class VmsProvisioner(ContainersProvisioner):
     tools = (
         *TOOLS,
         TOOL,
-        MissingTool("qemu-system-x86_64", "the virtual machines", "qemu-system-x86"),
-        MissingTool("qemu-img", "their disks", "qemu-utils"),
-        MissingTool("nc", "the way to their logins", "netcat-openbsd"),
+        MissingTool("qemu-system-x86_64", "running the virtual machines", "qemu-system-x86"),
+        MissingTool("qemu-img", "the virtual disks", "qemu-utils"),
+        MissingTool("nc", "SSH connections to the virtual machines", "netcat-openbsd"),
     )
 
     def recipe(self, text: str) -> Recipe:

@@ -31,7 +31,7 @@ from onethrone.harness import Message, Option, UsageError
 _SSH_G_DEADLINE_S = 20.0
 
 OPENSSH_INSTEAD = Message(
-    "Let OpenSSH itself connect: ", Option("ssh", "openssh"), ' (in a plan: ssh = "openssh" under [hosts]).'
+    "To connect with OpenSSH instead, use ", Option("ssh", "openssh"), ' (in a plan: ssh = "openssh" under [hosts]).'
 )
 """The advice wherever this code does less than OpenSSH."""
 
@@ -114,14 +114,14 @@ def login_command(name: str, ssh_config: Path | None) -> str:
 def check_name(name: str, ssh_config: Path | None) -> str:
     """The path of `ssh`.  UsageError for what is no name of a host, for a missing config, and without `ssh`."""
     if not name or name.startswith("-") or any(character.isspace() for character in name):
-        raise UsageError(f"{name!r} is not the name of a host")
+        raise UsageError(f"{name!r} is not a valid host name")
     if ssh_config is not None and not ssh_config.is_file():
         raise UsageError(
-            "there is no such file", where=str(ssh_config), remedy="Give the OpenSSH config that knows the hosts."
+            "no such file", where=str(ssh_config), remedy="Specify the OpenSSH config that defines the hosts."
         )
     ssh = shutil.which("ssh")
     if ssh is None:
-        raise UsageError("there is no `ssh` on this machine", remedy="Install it (Debian: openssh-client).")
+        raise UsageError("`ssh` is not installed on this machine", remedy="Install it (Debian: openssh-client).")
     return ssh
 
 
@@ -152,9 +152,9 @@ def _run_ssh_g(command: list[str], ssh_config: Path | None) -> Settings:
         )
     except subprocess.TimeoutExpired:
         raise UsageError(
-            f"`{shlex.join(command)}` did not end within {_SSH_G_DEADLINE_S:.0f} s",
+            f"`{shlex.join(command)}` timed out after {_SSH_G_DEADLINE_S:.0f} s",
             where=where,
-            remedy="A `Match exec` or a name that cannot be looked up may hang; try the command by hand.",
+            remedy="A `Match exec` command or a DNS lookup may be hanging. Try running the command by hand.",
         ) from None
     if result.returncode != 0:
         stderr = result.stderr.decode(errors="replace").strip()
@@ -203,7 +203,7 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
     proxy_jump = first("proxyjump")
     jump = parse_jump(proxy_jump, tokens) if proxy_jump else None
     if jump is not None and _needs_quoting(jump):
-        only_openssh.append(f"ProxyJump {proxy_jump}, which its shell would read in its own way")
+        only_openssh.append(f"ProxyJump {proxy_jump} (with special shell characters)")
     command = first("proxycommand")
     if command == "-":
         only_openssh.append("ProxyCommand -")
@@ -263,7 +263,7 @@ def parse_jump(text: str, tokens: Mapping[str, str]) -> Jump:
     port = port.rstrip("/")
     if not host or (port and not port.isdecimal()):
         raise UsageError(
-            f"ProxyJump {text} names no host", remedy="Write [user@]host[:port], with commas between hops."
+            f"ProxyJump {text} does not name a valid host", remedy="Write [user@]host[:port], with commas between hops."
         )
     return Jump(expand(host, tokens), expand(user, tokens), int(port or 0), expand(before, tokens))
 
@@ -293,14 +293,18 @@ def expand(text: str, tokens: Mapping[str, str], *, variables: bool = False) -> 
             if match["token"] == "%":
                 return "%"
             if match["token"] not in tokens:
-                raise UsageError(f"{text}: OpenSSH knows no %{match['token']} here", remedy="Write %% for a % sign.")
+                raise UsageError(
+                    f"{text}: OpenSSH does not support %{match['token']} here", remedy="Write %% for a % sign."
+                )
             return tokens[match["token"]]
         if not variables:
             return match[0]
         if not match["closed"]:
             raise UsageError(f"{text}: a }} is missing")
         if match["name"] not in os.environ:
-            raise UsageError(f"{text}: the environment has no {match['name']}", remedy=f"Export {match['name']} first.")
+            raise UsageError(
+                f"{text}: the environment variable {match['name']} is not set", remedy=f"Export {match['name']} first."
+            )
         return os.environ[match["name"]]
 
     return re.sub(r"%(?P<token>.?)|\$\{(?P<name>[^}]*)(?P<closed>\}?)", value, text, flags=re.DOTALL)
@@ -314,7 +318,7 @@ def expand_home(text: str) -> str:
     try:
         home = pwd.getpwnam(user).pw_dir if user else _me().pw_dir
     except KeyError:
-        raise UsageError(f"{text}: there is no user {user}") from None
+        raise UsageError(f"{text}: unknown user {user}") from None
     return os.path.join(home, rest.lstrip("/"))
 
 

@@ -38,7 +38,7 @@ def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnec
 
 def _supported(endpoint: Endpoint) -> Endpoint:
     if endpoint.only_openssh:
-        problem = f"its config asks for {', '.join(endpoint.only_openssh)}, which only OpenSSH supports"
+        problem = f"the SSH config uses {', '.join(endpoint.only_openssh)}, which only OpenSSH supports"
         raise HostError(endpoint.name, problem, remedy=OPENSSH_INSTEAD)
     return endpoint
 
@@ -52,7 +52,7 @@ def _connect(endpoint: Endpoint, deadline: Deadline, depth: int) -> SshConnectio
     stage = f"connecting to {endpoint.hostname} port {endpoint.port}"
     try:
         if endpoint.proxy_command:
-            stage = f"starting its ProxyCommand ({endpoint.proxy_command})"
+            stage = f"starting the ProxyCommand ({endpoint.proxy_command})"
             sock, proxy, proxy_errors = _start_proxy(endpoint.proxy_command)
         elif endpoint.jump is not None:
             jump = _connect_jump(endpoint, endpoint.jump, deadline, depth)
@@ -63,13 +63,13 @@ def _connect(endpoint: Endpoint, deadline: Deadline, depth: int) -> SshConnectio
             )
         else:
             sock = _dial(endpoint, deadline)
-        stage = "waiting for its SSH banner and key exchange"
+        stage = "waiting for the SSH banner and key exchange"
         transport = _transport(sock, endpoint, deadline)
         transport.start_client(timeout=max(0.001, deadline.remaining_s()))
         # paramiko returns when its time is over just as it does when the key exchange is done.
         if deadline.passed:
             raise TimeoutError
-        stage = "checking its host key"
+        stage = "checking the host key"
         key = transport.get_remote_server_key()
         check_host_key(endpoint, key, loopback=jump is None and proxy is None and _is_loopback(sock))
         stage = f"logging in as {endpoint.user}"
@@ -109,13 +109,13 @@ def _explain(endpoint: Endpoint, stage: str, error: Exception, proxy_output: str
     if deadline.passed or isinstance(error, TimeoutError):
         return DeadlinePassed(
             endpoint.name,
-            f"no answer within {deadline.seconds:g} s while {stage}",
+            f"timed out after {deadline.seconds:g} s while {stage}",
             output=proxy_output,
-            remedy=f"The host, or its sshd, is stopped, overloaded or cut off; try: {endpoint.command}",
+            remedy=f"The host or its sshd may be stopped, overloaded or unreachable. Try: {endpoint.command}",
         )
-    remedy = f"Check that sshd runs there; try: {endpoint.command}"
+    remedy = f"Check that sshd is running on the host. Try: {endpoint.command}"
     if isinstance(error, socket.gaierror):
-        remedy = "No config has this host and no name service knows it: add it to the OpenSSH config (HostName)."
+        remedy = "The host name does not resolve. Add the host to your OpenSSH config, with its address as HostName."
     reason = f"{type(error).__name__} {error}"
     if isinstance(error, (SSHException, OSError)):
         reason = getattr(error, "strerror", None) or str(error) or reason
@@ -151,7 +151,7 @@ def _restrict(transport: Transport, endpoint: Endpoint) -> None:
     ):
         usable = tuple(name for name in endpoint.algorithms[keyword] if name in supported)
         if not usable:
-            problem = f"{display_name}: paramiko knows none of what the config allows"
+            problem = f"{display_name}: paramiko supports none of the algorithms that the SSH config allows"
             raise HostError(endpoint.name, problem, remedy=OPENSSH_INSTEAD)
         setattr(options, attribute, usable)
 
@@ -188,7 +188,7 @@ def _dial(endpoint: Endpoint, deadline: Deadline) -> socket.socket:
             sock.close()
             problem = error
     else:
-        raise problem or OSError("it has no address")
+        raise problem or OSError("the host name resolves to no address")
     for level, option, value in (
         # Without it paramiko's small packets wait for the peer's delayed ACK: 46 ms for a command instead of 3 ms.
         (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
@@ -234,5 +234,7 @@ def _tail(errors: IO[bytes] | None, limit_bytes: int = 2000) -> str:
 
 def _connect_jump(endpoint: Endpoint, jump: Jump, deadline: Deadline, depth: int) -> SshConnection:
     if depth >= _JUMPS_MAX:
-        raise HostError(endpoint.name, f"more than {_JUMPS_MAX} jumps", remedy="Its ProxyJump leads in a circle.")
+        raise HostError(
+            endpoint.name, f"more than {_JUMPS_MAX} ProxyJump hops", remedy="Check the SSH config for a ProxyJump loop."
+        )
     return _connect(_supported(resolve(jump.host, endpoint.ssh_config, jump)), deadline, depth + 1)

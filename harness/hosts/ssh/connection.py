@@ -120,14 +120,14 @@ class SshConnection:
         if not self.sessions.acquire(timeout=deadline.remaining_s()):
             raise DeadlinePassed(
                 self.name,
-                f"no channel was free within {deadline.seconds:g} s",
-                remedy=f"{SESSIONS_MAX} commands are still running over this connection; give them shorter deadlines.",
+                f"no SSH channel became free within {deadline.seconds:g} s",
+                remedy=(f"{SESSIONS_MAX} commands are still running on this connection. Give them shorter timeouts."),
             )
         try:
             return self._open_channel(deadline)
         except (SSHException, EOFError, OSError) as error:
             self.sessions.release()
-            raise self.failed("a channel could not be opened", error, deadline) from None
+            raise self.failed("could not open an SSH channel", error, deadline) from None
         except HostError:
             self.sessions.release()
             raise
@@ -145,9 +145,11 @@ class SshConnection:
                     raise
         raise HostError(
             self.name,
-            f"sshd refused a channel for {deadline.seconds:g} s: {refusal.text}",
-            remedy="Its MaxSessions is too low, or others use up its sessions: "
-            f"set MaxSessions to 10 in the host's sshd_config (this connection needs {SESSIONS_MAX}).",
+            f"sshd kept refusing to open a channel for {deadline.seconds:g} s: {refusal.text}",
+            remedy=(
+                "MaxSessions is too low, or other commands are using all the sessions. Set MaxSessions to 10 "
+                f"in the host's sshd_config (this connection needs {SESSIONS_MAX})."
+            ),
         )
 
     def close_session(self, channel: Channel) -> None:
@@ -157,8 +159,8 @@ class SshConnection:
 
     def lost(self, activity: str, command: str = "") -> ConnectionLost:
         """The error for a connection that broke while `activity` went on."""
-        remedy = "Connect again; whether a command that was under way ran is unknown."
-        return ConnectionLost(self.name, f"the connection was lost; {activity}", command=command, remedy=remedy)
+        remedy = "Try again. A command that was in progress may or may not have run."
+        return ConnectionLost(self.name, f"the SSH connection was lost; {activity}", command=command, remedy=remedy)
 
     def failed(self, activity: str, error: BaseException | None, deadline: Deadline, command: str = "") -> HostError:
         """The error for a failed operation: a timeout, a lost connection, or anything else."""
@@ -166,9 +168,9 @@ class SshConnection:
         if deadline.passed or isinstance(error, TimeoutError):
             return DeadlinePassed(
                 self.name,
-                f"no answer within {deadline.seconds:g} s; {activity}",
+                f"timed out after {deadline.seconds:g} s; {activity}",
                 command=command,
-                remedy="The host is overloaded, stopped or cut off; connect again, or give it more time.",
+                remedy="The host may be overloaded, stopped or unreachable. Try again, or allow more time.",
             )
         if not self.alive:
             return self.lost(f"{activity}{reason}", command)

@@ -98,7 +98,9 @@ def prefer_known_types(transport: Transport, endpoint: Endpoint) -> None:
     allowed = [kind for kind in endpoint.algorithms["hostkeyalgorithms"] if kind in options.key_types]
     if not allowed:
         raise HostError(
-            endpoint.name, "HostKeyAlgorithms: paramiko knows none of what the config allows", remedy=OPENSSH_INSTEAD
+            endpoint.name,
+            "HostKeyAlgorithms: paramiko supports none of the algorithms that the SSH config allows",
+            remedy=OPENSSH_INSTEAD,
         )
     types = {kind_of(blob) for blob in known_keys(endpoint, endpoint.host_key_names[0]).trusted}
     known_types = [kind for kind in allowed if ("ssh-rsa" if kind.startswith("rsa-") else kind) in types]
@@ -117,16 +119,21 @@ def check_host_key(endpoint: Endpoint, key: PKey, *, loopback: bool) -> None:
     keys = known_keys(endpoint, name)
     if blob in keys.trusted and blob not in keys.revoked:
         return
-    presented = f"it showed {key.get_name()} {key.fingerprint}"
-    file_names = ", ".join(str(path) for path in endpoint.known_hosts) or "no file"
+    presented = f"the host presented {key.get_name()} {key.fingerprint}"
+    file_names = ", ".join(str(path) for path in endpoint.known_hosts) or "a known_hosts file"
     if keys.trusted or blob in keys.revoked:
         raise HostError(
             endpoint.name,
-            f"the host key is {'revoked' if blob in keys.revoked else 'not the known one'}: {presented}",
+            f"the host key {'is revoked' if blob in keys.revoked else 'has changed'}: {presented}",
             remedy=Message(
-                f"Either this is another host, or it was reinstalled; in the latter case remove the key of "
+                "Either this is a different host, or it was reinstalled. If it was reinstalled, remove the key for "
                 f"{name} from {file_names} (ssh-keygen -R).",
-                Message("  StrictHostKeyChecking no: ", OPENSSH_INSTEAD) if endpoint.host_key_policy == "no" else "",
+                Message(
+                    " `StrictHostKeyChecking no` does not override this check in Onethrone's own SSH client. ",
+                    OPENSSH_INSTEAD,
+                )
+                if endpoint.host_key_policy == "no"
+                else "",
             ),
         )
     for other in bare:
@@ -136,15 +143,17 @@ def check_host_key(endpoint: Endpoint, key: PKey, *, loopback: bool) -> None:
     if keys.authorities:
         raise HostError(
             endpoint.name,
-            f"a certificate vouches for its host key (@cert-authority in {file_names}), which only OpenSSH reads",
+            f"the host key is verified by a certificate (@cert-authority in {file_names}), which only OpenSSH supports",
             remedy=OPENSSH_INSTEAD,
         )
     if endpoint.host_key_policy == "yes":
         raise HostError(
             endpoint.name,
-            f"the host key is not known: {presented}",
-            remedy=f"Compare it with the host's own, and put it in {file_names} under {name} "
-            "(log in by hand once), or say `StrictHostKeyChecking accept-new` in the OpenSSH config.",
+            f"unknown host key: {presented}",
+            remedy=(
+                f"Verify the key and add it to {file_names} under {name} (for example, by logging in once by "
+                "hand), or set `StrictHostKeyChecking accept-new` in the OpenSSH config."
+            ),
         )
     _save_key(endpoint, name, key)
 
@@ -154,8 +163,8 @@ def _save_key(endpoint: Endpoint, name: str, key: PKey) -> None:
     if path is None:
         raise HostError(
             endpoint.name,
-            "the host key is not known, and the config has no UserKnownHostsFile to save it in",
-            remedy="Name a file there.",
+            "the host key is unknown, and the SSH config has no UserKnownHostsFile to save it in",
+            remedy="Set UserKnownHostsFile in the SSH config.",
         )
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -164,4 +173,4 @@ def _save_key(endpoint: Endpoint, name: str, key: PKey) -> None:
             host_field = HostKeys.hash_host(name) if endpoint.known_hosts_hashed else name
             file.write(f"{host_field} {key.get_name()} {key.get_base64()}\n")
     except OSError as error:  # OpenSSH says so, and goes on
-        LOG.warning("%s: its host key was not saved in %s: %s", endpoint.name, path, error.strerror)
+        LOG.warning("%s: could not save the host key in %s: %s", endpoint.name, path, error.strerror)

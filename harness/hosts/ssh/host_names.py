@@ -32,13 +32,13 @@ def host_names(ssh_config: Path) -> list[str]:
     except OSError as error:
         # Of a folder the error names only the number of the open file.
         where = error.filename if isinstance(error.filename, str) else ssh_config
-        raise UsageError(f"cannot be read: {error.strerror}", where=str(where)) from None
+        raise UsageError(f"cannot read this file: {error.strerror}", where=str(where)) from None
 
 
 def _names(path: Path, depth: int, file_budget: Iterator[int]) -> Iterator[str]:
     if depth > _DEPTH_MAX or next(file_budget, None) is None:
-        problem = f"more than {_FILES_MAX} files, or Includes more than {_DEPTH_MAX} deep"
-        raise UsageError(problem, where=str(path), remedy="An Include may lead in a circle.")
+        problem = f"the SSH config includes more than {_FILES_MAX} files, or nests Includes more than {_DEPTH_MAX} deep"
+        raise UsageError(problem, where=str(path), remedy="Check the config for an Include loop.")
     for line in os.fsdecode(files.read(path, files.PLAN_BYTES_MAX)).split("\n"):
         match = re.match(r'[ \t]*"?(host|include)"?(?:[ \t]+|[ \t]*=[ \t]*|(?="))=?(.*)', line, re.IGNORECASE)
         if not match:

@@ -102,7 +102,7 @@ def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None
                     raise TimeoutError from None
                 attempts.append(f"{credential.label}: refused")
                 if not transport.is_active():
-                    attempts.append("the host hung up, after too many keys perhaps (MaxAuthTries)")
+                    attempts.append("the host closed the connection, possibly after too many keys (MaxAuthTries)")
                     break
                 continue
             if not partial:
@@ -113,12 +113,12 @@ def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None
         agent.close()
     raise HostError(
         endpoint.name,
-        f"{endpoint.user} could not log in" + (f": the host also asks for {', '.join(allowed)}" if allowed else ""),
+        f"{endpoint.user} could not log in" + (f": the host also requires {', '.join(allowed)}" if allowed else ""),
         output="; ".join(attempts) or "there was no key to try",
         remedy=harness.Message(
-            f"Put a public key in the host's authorized_keys of {endpoint.user}, and its private half in the "
-            "OpenSSH config (IdentityFile) or in an agent; a key with a passphrase must be in an agent.  "
-            "Security keys (FIDO), GSSAPI and host-based logins are OpenSSH's alone.  ",
+            f"Add a public key to authorized_keys for {endpoint.user} on the host, and provide the private key in "
+            "the OpenSSH config (IdentityFile) or through an agent. A key with a passphrase must be in an agent. "
+            "Security keys (FIDO), GSSAPI and host-based authentication work only with OpenSSH. ",
             OPENSSH_INSTEAD,
         ),
     )
@@ -135,7 +135,7 @@ def ordered_credentials(endpoint: Endpoint, agent: list[Credential], attempts: l
             named.append(certificate)
     certificates = [Credential(str(path), _public(path)) for path in endpoint.certificate_files]
     ordered = [credential for credential in certificates if credential.certifies]
-    attempts.extend(f"{credential.label}: no certificate" for credential in certificates if not credential.certifies)
+    attempts.extend(f"{credential.label}: not a certificate" for credential in certificates if not credential.certifies)
     others: list[Credential] = []
     for agent_key in agent:
         same = next((credential for credential in named if credential.blob == agent_key.blob), None)
@@ -170,7 +170,7 @@ def _key(credential: Credential, credentials: list[Credential], attempts: list[s
     if signer.sign is not None:
         return _SigningKey(credential.blob or b"", signer.sign)
     if signer.path is None:
-        attempts.append(f"{credential.label}: no private key belongs to it")
+        attempts.append(f"{credential.label}: no matching private key")
         return None
     private = _private(signer.path, attempts)
     if private is None:
@@ -216,7 +216,7 @@ def _private(path: Path, attempts: list[str]) -> PKey | None:
             attempts.append(f"{path}: {error.strerror}")
         return None
     if status.st_uid == os.getuid() and status.st_mode & 0o077:
-        attempts.append(f"{path}: others may read it, so OpenSSH does not use it (chmod 600)")
+        attempts.append(f"{path}: ignored, as OpenSSH does, because other users can access it (run chmod 600)")
         return None
     problem: Exception | None = None
     for kind in (Ed25519Key, ECDSAKey, RSAKey):
@@ -228,7 +228,7 @@ def _private(path: Path, attempts: list[str]) -> PKey | None:
         # What is in the file comes from outside, and each class fails on another's key in a way of its own.
         except Exception as error:  # noqa: BLE001
             problem = error
-    attempts.append(f"{path}: no private key that paramiko can use ({problem})")
+    attempts.append(f"{path}: not a private key that paramiko can use ({problem})")
     return None
 
 
@@ -267,10 +267,10 @@ class _Agent(paramiko.agent.AgentSSH):
             self._conn = self._socket
             kind, answer = self._send_message(bytes([_AGENT_LIST]))  # type: ignore[attr-defined]
             if kind != _AGENT_LISTED:
-                raise SSHException("it lists no keys")
+                raise SSHException("the agent did not list its keys")
             count = answer.get_int()
             if count > _AGENT_KEYS_MAX:
-                raise SSHException(f"it lists more than {_AGENT_KEYS_MAX} keys")
+                raise SSHException(f"the agent has more than {_AGENT_KEYS_MAX} keys")
             keys = [(answer.get_binary(), answer.get_binary()) for _ in range(count)]
         except (OSError, SSHException, ValueError, TypeError) as error:
             attempts.append(f"agent {self._path}: {error}")
@@ -286,7 +286,7 @@ class _Agent(paramiko.agent.AgentSSH):
             message.add_int(ALGORITHM_FLAG_MAP.get(algorithm or "", 0))
             kind, answer = self._send_message(message)  # type: ignore[attr-defined]
             if kind != _AGENT_SIGNED:
-                raise paramiko.AuthenticationException("the agent did not sign")
+                raise paramiko.AuthenticationException("the agent refused to sign")
             return answer.get_binary()
 
         return Credential(f"agent key {comment.decode(errors='replace') or kind_of(blob)}", blob, sign=sign)

@@ -196,9 +196,10 @@ def _attach(
             ) from None
         raise DeadlinePassed(
             name,
-            f"OpenSSH was not logged in to {destination} within {deadline.seconds:g} s",
+            f"OpenSSH did not log in to {destination} within {deadline.seconds:g} s",
             output=master.stderr_tail(),
-            remedy="The host, or its sshd, is stopped, overloaded or cut off; try: " + login_command(name, ssh_config),
+            remedy="The host or its sshd may be stopped, overloaded or unreachable. Try: "
+            + login_command(name, ssh_config),
         ) from None
     except HostError:
         sock.close()
@@ -214,16 +215,16 @@ def _request_proxy(sock: socket.socket) -> None:
     sock.sendall(struct.pack(">III", 8, _C_PROXY, 0))
     kind, version = struct.unpack(">II", _receive(sock)[:8])
     if (kind, version) != (_HELLO, _VERSION):
-        raise OSError(f"it greets with {kind}, {version}")
+        raise OSError(f"unexpected greeting (type {kind}, version {version})")
     kind, number = struct.unpack(">II", _receive(sock)[:8])
     if (kind, number) != (_S_PROXY, 0):
-        raise OSError("it cannot carry packets (that takes OpenSSH 7.6 or later)")
+        raise OSError("proxy mode is not supported (it requires OpenSSH 7.6 or later)")
 
 
 def _receive(sock: socket.socket) -> bytes:
     (size,) = struct.unpack(">I", _exactly(sock, 4))
     if not 8 <= size <= _MESSAGE_BYTES_MAX:
-        raise OSError(f"a message of {size} bytes")
+        raise OSError(f"invalid message size: {size} bytes")
     return _exactly(sock, size)
 
 
@@ -232,7 +233,7 @@ def _exactly(sock: socket.socket, size: int) -> bytes:
     while len(data) < size:
         part = sock.recv(size - len(data))
         if not part:
-            raise EOFError("it was closed")
+            raise EOFError("the socket was closed")
         data += part
     return data
 

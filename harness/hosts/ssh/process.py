@@ -90,7 +90,7 @@ class RemoteProcess:
         """Wait for the command's end: its exit status, or None when it is unknown.  It may come after the last line."""
         if not self._channel.status_event.wait(deadline_s):
             deadline = Deadline(deadline_s)
-            raise self._connection.failed("the command did not end", TimeoutError(), deadline, self.command)
+            raise self._connection.failed("the command did not finish", TimeoutError(), deadline, self.command)
         return self.status
 
     @property
@@ -102,16 +102,18 @@ class RemoteProcess:
         """Send a line; a newline is added.  After a DeadlinePassed, close the process: a part may be sent."""
         deadline = Deadline(deadline_s)
         if not self._send_lock.acquire(timeout=deadline_s):
-            raise self._connection.failed("the line was not sent", TimeoutError(), deadline, self.command)
+            raise self._connection.failed("could not send input to the command", TimeoutError(), deadline, self.command)
         try:
             with enforce_deadline(self._connection, self._channel, deadline):
                 self._channel.settimeout(max(0.001, deadline.remaining_s()))
                 self._channel.sendall(line.rstrip(b"\n") + b"\n")
         except (SSHException, EOFError, OSError) as error:
             if self._connection.alive and self._channel.closed and not deadline.passed:
-                problem = "the line was not sent: the command has ended"
+                problem = "could not send input to the command, because it has exited"
                 raise HostError(self._connection.name, problem, command=self.command, output=self.stderr) from None
-            raise self._connection.failed("the line was not sent", error, deadline, self.command) from None
+            raise self._connection.failed(
+                "could not send input to the command", error, deadline, self.command
+            ) from None
         finally:
             self._send_lock.release()
 
@@ -138,7 +140,7 @@ class RemoteProcess:
                     self._partial.clear()
                     break
                 if not self._closed and not self._connection.alive and self.status is None:
-                    raise self._connection.lost("a line was waited for", self.command)
+                    raise self._connection.lost("the command's output is incomplete", self.command)
                 return None
             out, err, self._at_eof = self._streams.drain()
             self._stderr = (self._stderr + err)[-_STDERR_TAIL_BYTES:]
@@ -149,11 +151,15 @@ class RemoteProcess:
                 if len(self._partial) > LINE_MAX_BYTES:
                     self.close()
                     raise HostError(
-                        self._connection.name, f"a line of more than {LINE_MAX_BYTES} bytes", command=self.command
+                        self._connection.name,
+                        f"the command printed a line longer than {LINE_MAX_BYTES} bytes",
+                        command=self.command,
                     )
             elif not self._at_eof:
                 if deadline.passed:
-                    raise self._connection.failed("no line came", TimeoutError(), deadline, self.command)
+                    raise self._connection.failed(
+                        "the command printed no further line", TimeoutError(), deadline, self.command
+                    )
                 self._streams.wait(deadline.remaining_s())
         return self._lines.popleft()
 

@@ -184,7 +184,9 @@ class Remote:
 
     def _connected(self, deadline: Deadline) -> SshConnection:
         if not self._lock.acquire(timeout=deadline.remaining_s()):
-            raise DeadlinePassed(self.name, f"another thread has been connecting for {deadline.seconds:g} s")
+            raise DeadlinePassed(
+                self.name, f"timed out after {deadline.seconds:g} s waiting for another thread to connect"
+            )
         try:
             if self._connection is not None and not self._connection.alive:
                 self._connection.close()
@@ -249,7 +251,7 @@ class Remote:
                 out, err = self._exchange(channel, streams, stdin, deadline, text)
                 channel.status_event.wait(deadline.remaining_s())
             except (SSHException, EOFError, OSError) as error:
-                raise connection.failed("the command did not end", error, deadline, text) from None
+                raise connection.failed("the command did not finish", error, deadline, text) from None
             finally:
                 connection.close_session(channel)
         status = channel.exit_status
@@ -259,7 +261,7 @@ class Remote:
         if status in (124, 137) and time.monotonic() - started >= deadline_s:
             raise DeadlinePassed(
                 self.name,
-                f"the command did not end within {deadline_s:g} s, and was ended there",
+                f"the command timed out after {deadline_s:g} s and was killed",
                 command=text,
                 output=(err or out).decode(errors="replace").strip()[-2000:],
             )
@@ -281,7 +283,12 @@ class Remote:
             err += new_err
             if len(out) + len(err) > OUTPUT_MAX_BYTES:
                 problem = f"the command wrote more than {OUTPUT_MAX_BYTES} bytes"
-                raise HostError(self.name, problem, command=command, remedy="Write to a file there, and get that.")
+                raise HostError(
+                    self.name,
+                    problem,
+                    command=command,
+                    remedy="Write the output to a file on the host, and download that file.",
+                )
             if at_eof and not new_out and not new_err:
                 return bytes(out), bytes(err)
             if sent < len(stdin) and channel.send_ready() and not at_eof:
@@ -320,7 +327,7 @@ class Remote:
         except ChannelException:
             pass
         except (SSHException, EOFError, OSError) as error:
-            raise connection.failed("sessions were counted", error, deadline) from None
+            raise connection.failed("could not count the allowed SSH sessions", error, deadline) from None
         finally:
             connection.close()
         return len(opened)
@@ -378,11 +385,11 @@ class Remote:
             if error.code == 1:
                 raise HostError(
                     self.name,
-                    "sshd forbids to forward connections",
-                    remedy="Set AllowTcpForwarding yes in its sshd_config.",
+                    "sshd does not allow port forwarding",
+                    remedy="Set AllowTcpForwarding yes in the host's sshd_config.",
                 ) from None
             raise ConnectionRefused(
-                self.name, f"{host} port {port} cannot be reached from there: {error.text}"
+                self.name, f"cannot connect from the host to {host} port {port}: {error.text}"
             ) from None
         except (SSHException, EOFError, OSError) as error:
             raise connection.failed(f"{host} port {port} did not answer", error, deadline) from None
@@ -403,6 +410,6 @@ def _source(source: Path | str | bytes) -> Iterator[io.BytesIO | io.BufferedRead
     try:
         file = Path(source).open("rb")  # noqa: SIM115 - an error of opening is not one of what is done with it
     except OSError as error:
-        raise UsageError(f"cannot be read: {error.strerror}", where=str(source)) from None
+        raise UsageError(f"cannot read this file: {error.strerror}", where=str(source)) from None
     with file:
         yield file

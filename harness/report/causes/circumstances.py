@@ -82,7 +82,7 @@ def add_to(proof: Diagnosis, scope: Scope, group: Group, violation: Violation) -
     sentences.append(_not_shown([*(fault for each in hidden for fault in each), *mild]))
     if is_calm:
         hosts = "these servers" if scope.hosts[1:] else scope.hosts[0]
-        sentences.append(f"No fault hit {hosts} at the time{', only earlier' if faults else ''}")
+        sentences.append(f"No fault affected {hosts} at the time{'; the faults listed came earlier' if faults else ''}")
     names = [fault.id for each in shown for fault in each]
     return proof._replace(why=". ".join(filter(None, sentences)), lines=lines[:LINES_MAX], faults=names)
 
@@ -195,9 +195,9 @@ def _fault_line(
     leadership = group.leading_at(time - 1) if group.has_one_leader else None
     if leadership and hosts == [leadership.host] and text.startswith(f"{leadership.host} ") and last is fault:
         text = f"{leadership.host}, the {group.words.leader},{text.removeprefix(leadership.host)}"
-    text += ", on and off" if fault.changes and fault.links else ""
+    text += ", intermittently" if fault.changes and fault.links else ""
     if last is not fault:
-        text += f" ({f'{len(alike)} times' if alike[2:] else 'twice'}, the last at {timestamp(last.took_effect)})"
+        text += f" ({f'{len(alike)} times' if alike[2:] else 'twice'}, most recently at {timestamp(last.took_effect)})"
     elif fault.outcome != "verified":
         text += " (not verified)"
     elif fault.effects and (fault.stop_requested or 0) > time:
@@ -232,11 +232,11 @@ def _not_shown(faults: Sequence[InjectedFault]) -> str:
 
 
 def _forgotten(group: Group, regressions: Iterable[Regression]) -> str:
-    """Such as "n2 and n3 had restarted without their term"."""
+    """Such as "n2 and n3 had forgotten their term after a restart"."""
     restarts = [each for each in regressions if each.down]
     for what, noun in (("epoch", group.words.epoch), ("vote", "vote"), ("log", "latest log entries")):
         if hosts := sorted({each.after.host for each in restarts if each.what == what and not _is_revote(each)}):
-            return f"{join_names(hosts)} had restarted without {'their' if hosts[1:] else 'its'} {noun}"
+            return f"{join_names(hosts)} had forgotten {'their' if hosts[1:] else 'its'} {noun} after a restart"
     return ""
 
 
@@ -270,7 +270,7 @@ def _repeated_error(group: Group, violation: Violation, scope: Scope, faults: Se
     answers = (as_dict(each).get("answer") for fault in faults for each in fault.evidence.values())
     refusals = Counter(answer for answer in answers if answer and isinstance(answer, str)).most_common(1)
     return "".join(
-        f"{count} requests got the answer {in_quotes(text, ERROR_MAX)}" for text, count in refusals if count > 1
+        f"{count} requests got the response {in_quotes(text, ERROR_MAX)}" for text, count in refusals if count > 1
     )
 
 

@@ -78,8 +78,9 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | 
         or _orphan(timeline, violation, new, old)
         or _old_holder(timeline, disruptions, violation, old, new)
     )
-    who = "both" if explanation.servers == [old.host, new.host] else f"{old.host} and {new.host} both"
-    why = f"{explanation.why}; {who} acted {describe_spans(violation.spans)}" if violation.spans else explanation.why
+    why = explanation.why
+    if violation.spans:
+        why += f". {old.host} and {new.host} were both leader {describe_spans(violation.spans)}"
     return explanation._replace(why=why, servers=[old.host, new.host])
 
 
@@ -100,15 +101,20 @@ def _old_holder(
         why, events = _began_again(timeline, disruptions, holder, span, first, faults)
     elif began_together(timeline, old, first):
         gap = duration(first.since - old.since)
-        why = f"{_after(timeline, faults)}{old.host} and {first.host} began to act {gap} apart"
+        why = f"{_after(timeline, faults)}{old.host} and {first.host} started working as leader {gap} apart"
         events = [_first_work_line(old), _first_work_line(first)]
     elif former := _former_leadership(timeline, old, first, faults):
         faults = _faults(timeline, disruptions, former, old)
-        why = f"{_after(timeline, faults, first.host)} stopped, but began again while {old.host} still acted"
-        events = [_stop_line(first.host, former.spans[-1]), _first_work_line(old), _first_work_line(first, " again")]
+        subject = _after(timeline, faults, first.host)
+        why = f"{subject} stopped working as leader, but resumed while {old.host} was still the leader"
+        events = [
+            _stop_line(first.host, former.spans[-1]),
+            _first_work_line(old),
+            _first_work_line(first, verb="resumes"),
+        ]
     else:
-        why = f"{_after(timeline, faults, old.host)} did not stop when {first.host} began to act"
-        events = [_first_work_line(first, f"; {old.host} still acts")]
+        why = f"{_after(timeline, faults, old.host)} kept working as leader when {first.host} took over"
+        events = [_first_work_line(first, f", while {old.host} is still working as leader")]
     until = violation.spans[0][1] if violation.spans else span.since
     start = min([first.since, *(fault.since for fault in faults[:1])])
     errors = _error_lines(timeline, [old.host, first.host], min(start, first.since - disruptions.lease_ns), until)
@@ -143,9 +149,11 @@ def _began_again(
         for one in faults[:1]
     )
     token = "" if holder.token is None else f" with its old token {holder.token}"
-    what = f"stopped in time, but began again{token or ' without announcing a win'}"
-    what = f"went on acting when it resumed{token and f',{token}'}" if is_frozen else what
-    text = f"{host} begins to act again{token}{', once the fault has ended' if has_healed else ''}"
+    what = (
+        f"stopped in time, but resumed work as leader{token or ' without announcing that it had reacquired the lock'}"
+    )
+    what = f"woke up and kept working as leader{token}" if is_frozen else what
+    text = f"{host} resumes work as leader{token}{' after the fault ends' if has_healed else ''}"
     lines = [_first_work_line(rival), ExplanationLine(again.since, text, again.op, host)]
     why = f"{_after(timeline, faults, host)} {what}, although {rival.host} had taken over"
     return why, lines if is_frozen else [*lines, _stop_line(host, holder.spans[-1])]
@@ -170,9 +178,9 @@ def _orphan(timeline: Timeline, overlap: Violation, stale: LeaseLeadership, riva
     faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.takes_down)
     fault = next((fault for fault in faults if fault.took_effect <= state.time <= timeline.until(fault)), None)
     line = _fault_line(fault, host) if fault else ExplanationLine(state.time, f"{host} exits", state.op, host)
-    line = line._replace(text=f"{line.text}, but {host}'s acts go on")
+    line = line._replace(text=f"{line.text}, but ACT lines from {host} keep arriving")
     ended = "exited" if fault is None else "was stopped" if is_graceful(fault) else "was killed"
-    why = f"after {host} {ended}, a process that it had started kept acting beside {rival.host}"
+    why = f"after {host} {ended}, a process that it had started kept working as leader at the same time as {rival.host}"
     lines = [line, _first_work_line(rival), _ending_line(timeline, overlap)]
     if overlap.since and overlap.since > max(state.time, rival.since) + SLACK_NS:  # a restart has divided its acts
         lines.append(ExplanationLine(overlap.since, "The overlap is counted from here"))
@@ -214,22 +222,24 @@ def failover_timeout(group: Group, violation: Violation, proof: list[Op]) -> Dia
     earlier = [one for own in waits if all(waits) for one in own[:1]]
     is_down = any(state.role == "down" for state in timeline.between(old.host, last.until - SLACK_NS, until))
     if not (is_down or any(fault.effect in ("paused", "isolated") for fault in faults)):
-        opening = f"{_after(timeline, faults, old.host)} stopped acting but kept running, and "
+        opening = f"{_after(timeline, faults, old.host)} stopped working as leader but kept running, and "
     else:
         opening = f"after {old.host} exited, " if blame.exit and not faults else _after(timeline, faults)
-    could = "could reach the store" if timeline.voters else "could have acted"
-    could += f" for longer than the bound of {violation.numbers.get('deadline_s', 0):g} s"
+    could = "could reach the lock service" if timeline.voters else "could have taken over"
+    could += f" for longer than the failover deadline of {violation.numbers.get('deadline_s', 0):g} s"
     outage = duration(round(violation.numbers.get("outage_s", 0) * 1e9) or until - last.until)
-    why = f"{opening}nobody acted for {outage}, although {join_names(violation.servers)} {could}"
+    why = f"{opening}there was no leader for {outage}, although {join_names(violation.servers)} {could}"
     start = min([last.until, *(fault.since for fault in faults)])
     errors = _error_lines(timeline, timeline.candidates, start - SLACK_NS, until)
     recovery = next((pair for pair in spans if pair[0].since > since + SLACK_NS), None)
     lines = [
         *_fault_lines(timeline, faults),
         _stop_line(old.host, last),
-        ExplanationLine(recovery[0].since, f"{recovery[1].host} acts at last", recovery[0].op, recovery[1].host)
+        ExplanationLine(
+            recovery[0].since, f"{recovery[1].host} finally starts working as leader", recovery[0].op, recovery[1].host
+        )
         if recovery
-        else ExplanationLine(min(timeline.shutdown, timeline.now), "The run ends, and nobody has acted since"),
+        else ExplanationLine(min(timeline.shutdown, timeline.now), "The run ends, still without a leader"),
         *errors[:1],
         *_fault_lines(timeline, earlier),
         *errors[1:],
@@ -245,11 +255,11 @@ def bad_token(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
     old, new = leaderships[0], leaderships[-1]
     restarts = [] if began_together(timeline, old, new) else _on_store(disruptions, new.host, old.since, new.since)
     faults = [*restarts, *_faults(timeline, disruptions, old, new)]
-    what = f"the same token as {old.host}, {new.token}"
+    what = f"token {new.token}, which {old.host} had already used"
     if violation.code == "token-decreased":
-        what = f"token {new.token}, which is lower than {old.host}'s earlier {old.token}"
+        what = f"token {new.token}, which is lower than {old.host}'s earlier token {old.token}"
     lines = [_first_work_line(old), _first_work_line(new), *_fault_lines(timeline, faults)]
-    why = f"{_after(timeline, faults)}{new.host} acted with {what}"
+    why = f"{_after(timeline, faults)}{new.host} worked as leader with {what}"
     return Diagnosis(why, lines, (new.since, new.since), servers=list(dict.fromkeys([old.host, new.host])))
 
 
@@ -267,19 +277,23 @@ def worked_after_expiry(group: Group, violation: Violation, proof: list[Op]) -> 
     lines = [
         *_fault_lines(timeline, faults),
         ExplanationLine(
-            expiry, f"{host}'s lease of {disruptions.lease_ns / 1e9:g} s has surely ended, but it still acts", host=host
+            expiry,
+            f"{host} is still working as leader, although its {disruptions.lease_ns / 1e9:g} s lease "
+            "has certainly expired",
+            host=host,
         ),
-        ExplanationLine(last.until, f"that goes on until {_ending(timeline, host, last)}", last.last_op, host),
+        ExplanationLine(last.until, f"this continues until {_ending(timeline, host, last)}", last.last_op, host),
         *_error_lines(timeline, [host], expiry - disruptions.lease_ns, until),
     ]
-    why = f"{_after(timeline, faults, host)} still acted {duration(until - expiry)} after its lease had expired"
+    late = duration(until - expiry)
+    why = f"{_after(timeline, faults, host)} was still working as leader {late} after its lease had expired"
     return Diagnosis(why, lines, (isolation.since if isolation else expiry, until))
 
 
 def explain_lease_failover(timeline: Timeline, failover: LeaseFailover) -> Diagnosis:
     """The story of a takeover that broke no promise."""
     old, new, disruption = failover.old, failover.new, failover.blame.disruption
-    gap = f", after {duration(failover.length_ns)} in which nobody acted" if failover.length_ns > 0 else ""
+    gap = f", after {duration(failover.length_ns)} without a leader" if failover.length_ns > 0 else ""
     lines = [
         _first_work_line(new, gap),
         *_fault_lines(timeline, [disruption] if disruption else []),
@@ -290,13 +304,13 @@ def explain_lease_failover(timeline: Timeline, failover: LeaseFailover) -> Diagn
 
 
 def describe_lease_failover(timeline: Timeline, failover: LeaseFailover) -> str:
-    """Why the old holder lost its lease, as a clause: "n2 was cut off from the store"."""
+    """Why the old holder lost its lease, as a clause: "n2 was isolated from the lock service"."""
     host, blame = failover.old.host, failover.blame
     if blame.disruption is not None:
         return _state(timeline, blame.disruption)
     if blame.exit is not None:
-        return f"{host} exited by itself ({blame.exit.ending or blame.exit.reason})"
-    return f"no fault hit {host}"
+        return f"{host} exited on its own ({blame.exit.ending or blame.exit.reason})"
+    return f"no fault affected {host}"
 
 
 # ---- the faults and the errors ---------------------------------------------------------------------------------------
@@ -392,8 +406,8 @@ def _leaderships_of(timeline: Timeline, proof: Sequence[Op]) -> list[LeaseLeader
 
 
 def _state(timeline: Timeline, disruption: Disruption) -> str:
-    """Such as "n2 was cut off from the store"."""
-    store = "the store" if timeline.voters else "the other candidates"
+    """Such as "n2 was isolated from the lock service"."""
+    store = "the lock service" if timeline.voters else "the other candidates"
     clause = CAUSES[disruption.cause].in_run
     return clause.format(old=disruption.host, was="was", hit="was", servers=store, fault=fault_name(disruption.fault))
 
@@ -405,9 +419,9 @@ def _after(timeline: Timeline, faults: Sequence[Disruption], subject: str = "") 
     first = faults[0]
     is_own = first.effect in ("down", "paused", "isolated")
     event = _state(timeline, first) if is_own or first.effect == "slow" else f"the {fault_name(first.fault)}"
-    event += " (the store)" if not is_own and first.fault.targets == timeline.voters else ""
+    event += " (the lock service)" if not is_own and first.fault.targets == timeline.voters else ""
     has_led = timeline.lease_leaderships.during(first.host, first.since - SILENCE_NS, first.since)
-    event += " while it waited" if is_own and not has_led else ""
+    event += " while waiting for the lease" if is_own and not has_led else ""
     return f"after {event}, {'it' if is_own and subject == first.host else subject}"
 
 
@@ -424,19 +438,22 @@ def _fault_lines(timeline: Timeline, disruptions: Sequence[Disruption]) -> list[
     for host, effect, fault, _, _ in {one.fault.id: one for one in disruptions}.values():
         hosts = sorted({one.host for one in disruptions if one.fault is fault})
         who = ("it" if len(hosts) == 1 else "they") if subjects(fault) == hosts else join_names(hosts)
-        details = {"isolated": f", so {who} cannot reach the store", "store": ", so the store is unavailable"}
+        details = {
+            "isolated": f", so {who} cannot reach the lock service",
+            "store": ", so the lock service is unavailable",
+        }
         lines.append(_fault_line(fault, host, details.get(effect, "") if timeline.voters else ""))
     return lines
 
 
-def _first_work_line(leadership: LeaseLeadership, detail: str = "") -> ExplanationLine:
+def _first_work_line(leadership: LeaseLeadership, detail: str = "", verb: str = "starts") -> ExplanationLine:
     token = "" if leadership.token is None else f" with token {leadership.token}"
-    text = f"{leadership.host} begins to act{token}{detail}"
+    text = f"{leadership.host} {verb} working as leader{token}{detail}"
     return ExplanationLine(leadership.since, text, leadership.spans[0].op, leadership.host)
 
 
 def _stop_line(host: str, span: WorkSpan) -> ExplanationLine:
-    return ExplanationLine(span.until, f"{host} stops acting", span.last_op, host)
+    return ExplanationLine(span.until, f"{host} stops working as leader", span.last_op, host)
 
 
 def _ending(timeline: Timeline, host: str, span: WorkSpan) -> str:
@@ -450,7 +467,7 @@ def _ending(timeline: Timeline, host: str, span: WorkSpan) -> str:
                 f"{host} is {'stopped' if is_graceful(fault) else 'killed' if host in fault.takes_down else 'paused'}"
             )
     states = timeline.between(host, span.until - SLACK_NS, span.until + SILENCE_NS)
-    return f"{host} exits" if any(state.role == "down" for state in states) else f"{host} stops acting"
+    return f"{host} exits" if any(state.role == "down" for state in states) else f"{host} stops working as leader"
 
 
 def _ending_line(timeline: Timeline, overlap: Violation) -> ExplanationLine | None:

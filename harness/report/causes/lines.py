@@ -64,7 +64,7 @@ class Diagnosis(NamedTuple):
 
 
 def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
-    """The start or the end of a fault: "n2 is killed", "n3 is cut off from n1 and n2"."""
+    """The start or the end of a fault: "n2 is killed", "n3 is isolated from n1 and n2"."""
     if not _can_describe(fault) or (fault.links and not begins):
         return f"the {fault_noun(fault) if fault.links else fault_name(fault)} {'begins' if begins else 'ends'}"
     hosts = sorted(fault.links)
@@ -73,7 +73,7 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
         and len(hosts) > 2
         and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts)
     ):
-        return f"{join_names(hosts)} are cut off from each other{on_port(fault.parameters)}"
+        return f"{join_names(hosts)} are isolated from each other{on_port(fault.parameters)}"
     return describe_isolation(fault) or FAULT_TYPES[fault.type].describe(
         begins, _targets(fault), fault.parameters | {"grudge": fault.links, "evidence": fault.evidence}
     )
@@ -101,12 +101,12 @@ def subjects(fault: InjectedFault) -> list[str]:
 
 def change_line(change: RecordedChange, time: int) -> ExplanationLine:
     """The line for the start of a change of members, with what had become of it at `time`."""
-    outcome = "and stays undecided"
+    outcome = "and is never confirmed"
     if change.decided is not None:
         after = duration(change.decided - change.requested)
-        outcome = f"and is undecided for {after}" if change.decided > time else f"and takes effect within {after}"
+        outcome = f"and stays pending for {after}" if change.decided > time else f"and takes effect within {after}"
     return ExplanationLine(
-        change.requested, f"{change.noun} begins, {outcome}", change.op, change.step.host, change.step.fault or None
+        change.requested, f"{change.noun} begins {outcome}", change.op, change.step.host, change.step.fault or None
     )
 
 
@@ -117,11 +117,11 @@ def elected_line(group: Group, leadership: Leadership, detail: str = "") -> Expl
 
 
 def persistence(group: Group, host: str, successor: Leadership | None, time: int) -> str:
-    """How an old leader stood at `time`, after its successor had begun: it "had never stopped leading"."""
+    """How an old leader stood at `time`, after its successor had begun: it "had never stepped down"."""
     leadership = group.leading_at(time, host)
     if leadership is None or successor is None:
         return ""
-    return "had begun to lead again" if leadership.since > successor.since else "had never stopped leading"
+    return f"had become {group.words.leader} again" if leadership.since > successor.since else "had never stepped down"
 
 
 def in_quotes(text: str, length_max: int = QUOTE_MAX) -> str:

@@ -34,7 +34,7 @@ def any_proof(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
         ExplanationLine(op.time, describe_op(op, group.words), op.index, op.server) for op in proof[-1:] + proof[:-1]
     ]
     moment = min([violation.time, *(op.time for op in proof)]), violation.time
-    why = f"{'Your' if violation.code.startswith(PREFIX) else 'The'} promise {violation.guarantee} broke"
+    why = f"{'Your' if violation.code.startswith(PREFIX) else 'The'} guarantee {violation.guarantee} was violated"
     scope = Scope(list(group.timeline.lanes), *moment)
     return Diagnosis(why, lines, moment, scope=scope if proof else None)
 
@@ -49,14 +49,15 @@ def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagno
         return None
     epoch, ended = f"{group.words.epoch} {violation.numbers.get('epoch', second.epoch)}", group.timeline.until(first)
     if first.host == second.host:
-        restart = "a restart" if group.went_down(first.host, first.since, second.since) else "it had stopped leading"
-        why = f"{first.host} led {epoch} a second time, after {restart}"
+        restart = "a restart" if group.went_down(first.host, first.since, second.since) else "it had stepped down"
+        why = f"{first.host} became the {group.words.leader} of {epoch} a second time, after {restart}"
     elif ended > second.since:
-        why = f"{second.host} won {epoch} while {first.host} had never stopped leading it"
+        why = f"{second.host} won {epoch} while {first.host} was still its {group.words.leader}"
     else:
-        why = f"{second.host} won {epoch}, which {first.host} had led until {timestamp(ended)}"
+        why = f"{second.host} won {epoch}, although {first.host} had already been its {group.words.leader}"
+        why += f" until {timestamp(ended)}"
     lines = [
-        elected_line(group, second, " again" if first.host == second.host else ", too"),
+        elected_line(group, second, " again" if first.host == second.host else " as well"),
         elected_line(group, first),
     ]
     scope = Scope(group.voters, first.elected, second.since)
@@ -74,7 +75,7 @@ def two_primaries(group: Group, violation: Violation, proof: list[Op]) -> Diagno
         ExplanationLine(last.time, f"{old} acknowledges its last write", last.index, old),
         elected_line(group, winner) if winner else None,
     ]
-    why = f"{old} {f'{stance}, and ' if stance else ''}went on acknowledging writes after {new} took over"
+    why = f"{old} {f'{stance} and ' if stance else ''}kept acknowledging writes after {new} took over"
     scope = Scope([old, new], winner.since if winner else first.time, stale.time)
     return Diagnosis(why, lines, (first.time, last.time), scope=scope)
 
@@ -83,7 +84,7 @@ def wrong_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
     """A leader whose log is behind those of its quorum, or that showed too few votes."""
     op, numbers = proof[-1], violation.numbers
     host = violation.leader or str(op.process)
-    flaw = "without showing who elected it"
+    flaw = "without reporting which servers voted for it"
     if violation.code == "leader-behind":
         ahead = [server for server in violation.servers if server != host]
         flaw = f"although its log was behind that of {join_names(ahead) if ahead else 'its quorum'}"
@@ -116,9 +117,9 @@ def contradiction(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     deed = {
         "epoch-decreased": f"went back to an earlier {epoch}",
         "double-vote": f"voted a second time in {epoch} {violation.numbers.get('epoch')}",
-        "vote-forgotten": f"no longer had its vote{' on disk' if second.f == 'stored' else ''}",
-        "epoch-not-stored": f"went down, and its disk lacked the {epoch} that it had reported",
-        "vote-not-stored": "went down, and its disk lacked the vote that it had reported",
+        "vote-forgotten": "no longer had its vote on disk" if second.f == "stored" else "forgot its vote",
+        "epoch-not-stored": f"went down without having persisted the {epoch} that it had reported",
+        "vote-not-stored": "went down without having persisted the vote that it had reported",
     }[violation.code]
     lines = [_report_line(group, violation, op, op is first) for op in (first, second)]
     state, leadership = group.state_at(host, first.time), group.leadership_at(second.time, host)
@@ -141,7 +142,8 @@ def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> D
     """A current epoch above the accepted one."""
     op, numbers, epoch = proof[-1], violation.numbers, group.words.epoch
     host = str(op.process)
-    text = f"{host} is in {epoch} {numbers.get('current_epoch')}, but has only accepted {numbers.get('accepted_epoch')}"
+    current, accepted = numbers.get("current_epoch"), numbers.get("accepted_epoch")
+    text = f"{host} is in {epoch} {current}, but has only accepted {epoch} {accepted}"
     why, scope = f"{host} was in a later {epoch} than it had accepted", Scope([host], op.time, op.time)
     return Diagnosis(why, [ExplanationLine(op.time, text, op.index, host)], (op.time, op.time), scope=scope)
 
@@ -175,12 +177,15 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     served = max((state.time for state in states if settled(state)), default=0)
     if op.f == "complaint":  # its agent stays up, so there is no exit to show
         line = str(as_dict(op.value).get("line") or as_dict(op.value).get("signature"))
-        lines = [ExplanationLine(op.time, f"{host} logs once more: {in_quotes(line, OUTPUT_MAX)}", op.index, host)]
+        lines = [
+            ExplanationLine(op.time, f"{host} logs the error again: {in_quotes(line, OUTPUT_MAX)}", op.index, host)
+        ]
         why = f"{host} never started again, even after all faults had ended"
     else:
-        role = {"LEADING": " while it led", "FOLLOWING": " while it followed"}.get(
-            states[-1].role if states else "", ""
-        )
+        role = {
+            "LEADING": f" while it was the {group.words.leader}",
+            "FOLLOWING": f" while it was a {group.words.follower}",
+        }.get(states[-1].role if states else "", "")
         lines, why = _exit(op, host, role)
     if violation.code == "crash":
         since = op.time if states and settled(states[-1]) and group.record.faults.during(op.time, op.time) else None
@@ -190,7 +195,7 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     since = down.time if down else served
     restart = next((state.time for state in group.between(host, since + 1) if state.role != "down"), op.time)
     if op.f != "complaint":
-        why = f"{host} exited each time that it was started, even after all faults had ended"
+        why = f"{host} exited every time it was started, even after all faults had ended"
     return Diagnosis(why, lines, (since, op.time), scope=Scope([host], since - SLACK_NS, min(restart, op.time)))
 
 
@@ -198,11 +203,11 @@ def _exit(op: Op, host: str, role: str) -> tuple[list[ExplanationLine], str]:
     stopped = typed(as_dict(op.value), Stopped)
     output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
     quotes = [in_quotes(line, OUTPUT_MAX) for line in output]
-    who = host if op.f == "stopped" else f"a child of {host}'s server"
-    ending = f": {quotes[0]}" if quotes else ", without a word"
+    who = host if op.f == "stopped" else f"a child process of {host}'s server"
+    ending = f": {quotes[0]}" if quotes else ", with no output"
     lines = [ExplanationLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]
     if quotes[1:]:
         lines.append(
-            ExplanationLine(op.time, f"{host}'s last lines include {' and '.join(quotes[1:])}", op.index, host)
+            ExplanationLine(op.time, f"{host}'s last output includes {' and '.join(quotes[1:])}", op.index, host)
         )
-    return lines, f"{who} {stopped.describe()} by itself"
+    return lines, f"{who} {stopped.describe()} unexpectedly"

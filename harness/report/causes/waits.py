@@ -42,8 +42,8 @@ def _ending(group: Group, violation: Violation, outcome: str) -> ExplanationLine
     since, until = _span(violation)
     if not outcome:
         is_over = group.is_over(until + SLACK_NS) or until >= group.timeline.now - SLACK_NS
-        outcome = f"the {'run' if is_over else 'measurement'} ends without a recovery"
-    deadline = f" (the bound is {violation.numbers['deadline_s']:g} s)" if "deadline_s" in violation.numbers else ""
+        outcome = f"the {'run' if is_over else 'checked period'} ends without a recovery"
+    deadline = f" (deadline: {violation.numbers['deadline_s']:g} s)" if "deadline_s" in violation.numbers else ""
     return ExplanationLine(until, f"After {duration(until - since)}{deadline}, {outcome}")
 
 
@@ -58,19 +58,22 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     stuck = [host for host, state in states.items() if not (settled(state) and group.leader_of(state) in leaders)]
     stuck = leaders if leaders[1:] else stuck or violation.servers
     start = f"From here on, {hosts} are a healthy majority"
-    start += f" of the voters {join_names(group.timeline.voters_at(violation.time))}" * group.timeline.has_roster
+    if group.timeline.has_roster:
+        start += f" (the voters are {join_names(group.timeline.voters_at(violation.time))})"
     if violation.leader:
         obstacle = describe_obstacle(violation.numbers)
-        why = f"Nobody replaced {violation.leader}{' in time' * ('recovered_s' in violation.numbers)}"
-        why += f"; the settings rule out every failover: {obstacle}" if obstacle else ""
-        start = f"From here on, {hosts} {'are' if violation.servers[1:] else 'is'} healthy, and a failover is due"
+        why = f"No replica took over from {violation.leader}"
+        if "recovered_s" in violation.numbers:
+            why += " before the deadline"
+        why += f". The configuration makes a failover impossible: {obstacle}" if obstacle else ""
+        start = f"From here on, {hosts} {'are' if violation.servers[1:] else 'is'} healthy, so a failover should happen"
     elif "replicas" in violation.numbers:
         why, start = _stall(group, violation, leaders, stuck), f"From here on, {hosts} can reach each other"
     else:
         why = _stall(group, violation, leaders, stuck)
     winner = group.leadership_at(until + SLACK_NS) if "recovered_s" in violation.numbers else None
-    outcome = f"they have a {leader}" if "recovered_s" in violation.numbers else ""
-    outcome += f", {winner.host}" if winner and group.timeline.until(winner) >= until else ""
+    outcome = f"there is a {leader} again" if "recovered_s" in violation.numbers else ""
+    outcome += f" ({winner.host})" if winner and group.timeline.until(winner) >= until else ""
     lines = [ExplanationLine(since, start), _ending(group, violation, outcome)]
     activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time, until)
     return Diagnosis(why, [*lines, activity], (since, until), servers=stuck, scope=_scope(group, violation))
@@ -80,19 +83,22 @@ def _stall(group: Group, violation: Violation, leaders: list[str], stuck: list[s
     """What the servers were doing when the bound ran out."""
     leader, hosts = group.words.leader, join_names(stuck)
     followed = {group.leader_of(group.state_at(host, violation.time)) for host in stuck}
-    gray = f", beside {gray_faults.describe(violation.faults, briefly=True)}"
-    gray *= any("class" in fault for fault in violation.faults)
+    gray = ""
+    if any("class" in fault for fault in violation.faults):
+        gray = f", while there was {gray_faults.describe(violation.faults, briefly=True)}"
     removals = (group.timeline.roster.changes.get(fault.get("change", "")) for fault in violation.faults)
-    gray += "".join(f", while {each.step.host} ran although it had been removed" for each in removals if each)
+    gray += "".join(f". The removed member {each.step.host} was still running" for each in removals if each)
     if brief := int(violation.numbers.get("brief_leaders", 0)):
-        return f"{join_names(violation.servers)} elected a {leader} {plural(brief, 'time')}, but none lasted{gray}"
+        times = plural(brief, "time")
+        return f"{join_names(violation.servers)} elected a {leader} {times}, but quickly lost it each time{gray}"
     if leaders[1:]:
-        return f"{join_names(leaders)} led at the same time, although they could reach each other{gray}"
+        names = join_names(leaders)
+        return f"{names} were {group.words.leaders} at the same time, although they could reach each other{gray}"
     if leaders:
         return f"{hosts} could reach the {leader}, {leaders[0]}, but did not follow it{gray}"
     if len(followed) == 1 and (absent := followed.pop()) and absent not in violation.servers:
-        return f"{hosts} still took {absent} for the {leader}, and elected no other{gray}"
-    return f"{join_names(violation.servers)} could reach each other, but had no common {leader}{gray}"
+        return f"{hosts} still considered {absent} the {leader} and did not elect a new one{gray}"
+    return f"{join_names(violation.servers)} could reach each other, but did not agree on a {leader}{gray}"
 
 
 def _activity_line(group: Group, host: str, since: int, deadline: int, until: int) -> ExplanationLine | None:
@@ -102,14 +108,18 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
         reason = Counter(report.reason for report in give_ups).most_common(1)[0][0]
         state = next(report for report in give_ups if report.reason == reason)
         return ExplanationLine(
-            deadline, f"The bound runs out: {host} has started over {len(give_ups)} times{quote(state)}", state.op, host
+            deadline,
+            f"The deadline passes. By now, {host} has restarted the election {len(give_ups)} times{quote(state)}",
+            state.op,
+            host,
         )
     activities = group.stretches.activities(host, since, deadline)
     if (activity := max(activities, key=lambda each: each.duration_ns, default=None)) is None:
         return None
-    text = f"The bound runs out: {host} {describe_activity(activity._replace(faults=(), backoff_ns=0), group.words)}"
+    doing = describe_activity(activity._replace(faults=(), backoff_ns=0), group.words)
+    text = f"The deadline passes. Up to this point, {host} {doing}"
     if backoff_ns := max(each.backoff_ns for each in (activity, *group.stretches.activities(host, since, until))):
-        text += f"; when the fault ended, TCP's next retry was up to {duration(backoff_ns)} away"
+        text += f". When the fault ended, the next TCP retransmission was up to {duration(backoff_ns)} away"
     return ExplanationLine(deadline, text, activity.state.op, host)
 
 
@@ -119,16 +129,16 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
     leadership = group.leadership_at(since, host)
     end = leadership.ended_by if leadership else None
     is_healed = any(op.process == "nemesis" and op.time >= violation.time for op in proof)
-    outcome = f"{host} still leads"
+    outcome = f"{host} is still the {group.words.leader}"
     if end and end.time <= until + SLACK_NS and not (is_healed and end.is_report) and not group.is_over(end.time):
         outcome = f"{host} steps down{quote(end)}" if end.is_report else f"{host} goes down without having stepped down"
     rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]
     lines = [
         ExplanationLine(since, f"From here on, {host} has no quorum", host=host),
         _ending(group, violation, outcome),
-        *(elected_line(group, rival, f", while {host} still leads") for rival in rivals[:1]),
+        *(elected_line(group, rival, f", while {host} has not stepped down") for rival in rivals[:1]),
     ]
-    why = f"{host} lost its quorum, and went on leading without a break for longer than the bound"
+    why = f"{host} lost its quorum, but did not step down before the deadline"
     return Diagnosis(why, lines, (since, until), scope=Scope(group.voters, violation.time, violation.time))
 
 
@@ -154,12 +164,17 @@ def did_not_reconnect(group: Group, violation: Violation, proof: list[Op]) -> Di
     (since, until), via = _span(violation), proof[0].via
     leadership = group.leadership_at(since + SLACK_NS)
     primary = leadership.host if leadership else f"the {group.words.leader}"
-    outcome = "a write gets through" if "recovered_s" in violation.numbers else ""
+    outcome = "a write succeeds" if "recovered_s" in violation.numbers else ""
     lines = [
-        ExplanationLine(since, f"From here on, {primary} takes writes, but none through {via}", proof[0].index),
+        ExplanationLine(
+            since, f"From here on, {primary} accepts writes, but no write through {via} succeeds", proof[0].index
+        ),
         _ending(group, violation, outcome),
     ]
-    why = f"Writes through {via} failed although {primary} took writes; check how that address follows a failover"
+    why = (
+        f"Writes through {via} failed although {primary} was accepting writes. "
+        "Check how that address is redirected after a failover"
+    )
     return Diagnosis(why, lines, (since, until), scope=_scope(group, violation))
 
 
@@ -170,13 +185,15 @@ def not_caught_up(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     outcome = f"{host} has caught up" if "recovered_s" in violation.numbers else ""
     lines = [
         ExplanationLine(
-            since, f"From here on, no fault is left, but {host} does not serve what the others hold", host=host
+            since,
+            f"From here on, all faults are healed, but {host} does not serve the data that the other servers have",
+            host=host,
         ),
         _ending(group, violation, outcome),
-        ExplanationLine(served, f"{host} answers a client for the last time before that", host=host)
+        ExplanationLine(served, f"{host} responds to a client for the last time before it falls behind", host=host)
         if served < since
         else None,
     ]
-    why = f"{host} rejoined, but did not serve what the others hold"
+    why = f"{host} rejoined the cluster, but did not catch up with the other servers"
     scope = Scope([host], group.unrest_before(served), since)
     return Diagnosis(why, lines, (served, until), scope=scope)

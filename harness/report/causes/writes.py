@@ -32,13 +32,13 @@ from onethrone.harness.report.list_picture import calls_of
 from onethrone.nemesis.formatting import join_names
 
 LIST_ANOMALIES = {
-    "forked-list": "Clients saw two histories of one list, and neither continues the other",
-    "reordered-append": "An append stands before an operation that had finished when it was sent",
-    "duplicate-append": "An append that was sent once is in the list twice",
-    "phantom-append": "A list has a value whose append had failed, or was never sent",
-    "stale-list": "A read lacked an append that had finished before the read began",
+    "forked-list": "Clients saw two diverging versions of the same list: neither is a prefix of the other",
+    "reordered-append": "An append was ordered before an operation that had completed before the append was sent",
+    "duplicate-append": "An append that was sent once appears in the list twice",
+    "phantom-append": "A list contains a value whose append had failed or was never sent",
+    "stale-list": "A read missed an append that had completed before the read began",
 }
-_OUTCOMES = {"ok": "acknowledges", "fail": "refuses", "info": "is sent", "invoke": "is sent"}
+_OUTCOMES = {"ok": "acknowledges", "fail": "rejects", "info": "is sent", "invoke": "is sent"}
 
 
 # ---- lost writes -----------------------------------------------------------------------------------------------------
@@ -72,7 +72,7 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     snapshots = [op for op in group.record.snapshots if op.process == host and op.time >= loss.first.time]
     successor = max(loss.old or loss.new, loss.new, key=lambda each: each.since) if loss.new else None
     has_others = loss.size < violation.numbers["lost"] - violation.numbers.get("only_read", 0)
-    share = f", {loss.size:,} of them from this time" if has_others else ""
+    share = f", {loss.size:,} of them from this period" if has_others else ""
     lines = [
         _first_loss(group, loss, read),
         elected_line(group, successor) if successor else None,
@@ -81,11 +81,11 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
             for op in snapshots[:1]
             if loss.holders
         ),
-        ExplanationLine(read.time, f"The final read on {host} lacks {_count(violation)}{share}", read.index, host),
+        ExplanationLine(read.time, f"The final read on {host} is missing {_count(violation)}{share}", read.index, host),
     ]
     why = ". ".join(filter(None, [_divergence(host, loss.holders), _succession(group, loss)]))
     moment = loss.since, max(loss.until, loss.last.time)
-    return Diagnosis(why or "Acknowledged writes are missing at the end", lines, moment, scope.hosts, scope)
+    return Diagnosis(why or "Acknowledged writes are missing at the end of the run", lines, moment, scope.hosts, scope)
 
 
 def _find_loss(group: Group, violation: Violation, read: Op) -> _Loss | None:
@@ -136,7 +136,7 @@ def _sent(group: Group, op: Op) -> int:
 
 def _count(violation: Violation) -> str:
     lost, in_all = int(violation.numbers["lost"]), violation.numbers.get("lost_in_all")
-    return f"{lost:,} of the {in_all:,} writes that some server lacks" if in_all else plural(lost, "write")
+    return f"{lost:,} of the {in_all:,} writes lost on at least one server" if in_all else plural(lost, "write")
 
 
 def _leadership(group: Group, ok: Op) -> Leadership | None:
@@ -177,7 +177,7 @@ def _holders(group: Group, read: Op, values: list[int]) -> list[str]:
 
 def _divergence(host: str, holders: list[str]) -> str:
     have = "have" if holders[1:] else "has"
-    return f"The servers diverged: {host} lacks writes that {join_names(holders)} still {have}" if holders else ""
+    return f"The servers diverged: {host} is missing writes that {join_names(holders)} still {have}" if holders else ""
 
 
 def _first_loss(group: Group, loss: _Loss, read: Op) -> ExplanationLine:
@@ -186,12 +186,12 @@ def _first_loss(group: Group, loss: _Loss, read: Op) -> ExplanationLine:
     if old and old.host == first.server and group.leading_at(first.time, old.host):
         subject += f", the {group.words.leader},"
     elif old and group.leading_at(first.time) is old:
-        subject = f"While {old.host} leads, {subject}"
+        subject = f"While {old.host} is the {group.words.leader}, {subject}"
     elif old and (sent := _sent(group, first)) < first.time - SLACK_NS:
-        write += f" from {timestamp(sent)}"
+        write += f" (sent at {timestamp(sent)})"
     is_held = loss.holders or _holders(group, read, [first.value])
-    text = f"{subject} acknowledges {write} that {f'{loss.host} will lack' if is_held else 'will be lost'}"
-    text += "" if loss.last is first else f" (and more, until {timestamp(loss.last.time)})"
+    text = f"{subject} acknowledges {write} that {f'is later missing on {loss.host}' if is_held else 'is later lost'}"
+    text += "" if loss.last is first else f" (more such writes follow until {timestamp(loss.last.time)})"
     return ExplanationLine(first.time, text, first.index, first.server)
 
 
@@ -200,14 +200,16 @@ def _succession(group: Group, loss: _Loss) -> str:
     old, new, last = loss.old, loss.new, loss.last
     if old is None or new is None or new.host in loss.holders:
         return ""
-    fate = "" if loss.holders else f", and writes from {old.host}'s time as {group.words.leader} are lost"
+    fate = "" if loss.holders else f", and writes acknowledged while {old.host} was the {group.words.leader} were lost"
     if old.host == new.host:
-        return f"{old.host} led again{' after a restart' * bool(group.went_down(old.host, old.since, new.since))}{fate}"
+        restart = " after a restart" if group.went_down(old.host, old.since, new.since) else ""
+        earlier = ", and writes from its previous leadership were lost" if fate else ""
+        return f"{old.host} became the {group.words.leader} again{restart}{earlier}"
     if old.since > new.since:
-        return f"{old.host} took over from {new.host}, but it is {new.host}'s writes that lasted"
+        return f"{old.host} took over from {new.host}, but {new.host}'s writes survived instead of {old.host}'s"
     stance = persistence(group, old.host, new, last.time)
     if stance and last.server == old.host and _sent(group, last) > new.since:
-        return f"{old.host} {stance}, and went on acknowledging writes after {new.host} took over"
+        return f"{old.host} {stance} and kept acknowledging writes after {new.host} took over"
     return f"{new.host} took over{fate}" if fate else ""
 
 
@@ -218,15 +220,21 @@ def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     later = next((each for each in group.leaderships if each.since > write.time), None)
     lines = [
         ExplanationLine(
-            write.time, f"{_server(write)} is sent a write, and never acknowledges it", write.index, write.server
+            write.time,
+            f"A client sends a write to {_server(write)}, which never acknowledges it",
+            write.index,
+            write.server,
         ),
         ExplanationLine(seen.time, f"A client reads that write from {seen.server}", seen.index, seen.server),
-        ExplanationLine(read.time, f"The final read on {host} lacks {_count(violation)}", read.index, host),
+        ExplanationLine(read.time, f"The final read on {host} is missing {_count(violation)}", read.index, host),
     ]
     until = later.since if later else seen.time
-    why = f"{seen.server} let a client read a write that was never acknowledged, and that {host} lacks at the end"
+    why = (
+        f"{seen.server} let a client read a write that was never acknowledged. "
+        f"That write is missing on {host} at the end of the run"
+    )
     if holders := _holders(group, read, [int(violation.numbers["first"])]):
-        why = f"{_divergence(host, holders)}. They were never acknowledged"
+        why = f"{_divergence(host, holders)}. These writes were never acknowledged"
     return Diagnosis(why, lines, (write.time, until), scope=Scope(group.voters, write.time, until))
 
 
@@ -237,12 +245,17 @@ def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A write that was applied twice.  The harm was done while its client waited."""
     write, read = sorted(proof, key=lambda op: op.f != "create")
     answer = max(group.record.writes[write.value].values(), key=lambda op: op.time)
-    outcome = "is acknowledged" if answer.type == "ok" else "gets no acknowledgement"
+    outcome = "is acknowledged" if answer.type == "ok" else "is not acknowledged"
     lines = [
         ExplanationLine(
-            write.time, f"A client sends {_server(write)} a write, once; it {outcome}", write.index, write.server
+            write.time,
+            f"A client sends a single write to {_server(write)}, and the write {outcome}",
+            write.index,
+            write.server,
         ),
-        ExplanationLine(read.time, f"The final read on {read.server} lists that write twice", read.index, read.server),
+        ExplanationLine(
+            read.time, f"The final read on {read.server} returns that write twice", read.index, read.server
+        ),
     ]
     moment = write.time, answer.time
     return Diagnosis("A write that was sent once was applied twice", lines, moment, scope=Scope(group.voters, *moment))
@@ -253,16 +266,16 @@ def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     last, write = proof[-1], group.record.writes.get(int(violation.numbers["first"]), {})
     read = ExplanationLine(last.time, f"A client reads that value from {last.server}", last.index, last.server)
     if violation.code == "garbage-read" or "fail" not in write:
-        line = read._replace(text=f"A client reads a value from {last.server} that it should not have")
+        line = read._replace(text=f"A client reads an unexpected value from {last.server}")
         scope = Scope(violation.servers, last.time, last.time)
         return Diagnosis(
             f"{last.server} returned a value that nobody wrote", [line], (last.time, last.time), scope=scope
         )
     failed = write["fail"]
     answer = f" ({in_quotes(failed.error)})" if failed.error else ""
-    lines = [ExplanationLine(failed.time, f"{_server(failed)} refuses a write{answer}", failed.index, failed.server)]
+    lines = [ExplanationLine(failed.time, f"{_server(failed)} rejects a write{answer}", failed.index, failed.server)]
     moment = _sent(group, failed), failed.time
-    why = "A write took effect, although its client was told that it had definitely failed"
+    why = "A write took effect, although the client was told that it had definitely failed"
     return Diagnosis(why, [*lines, None if last.f == "create" else read], moment, scope=Scope(group.voters, *moment))
 
 
@@ -273,16 +286,16 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
         return None
     host, age_s = invoke.server, violation.numbers.get("age_s", 0)
     since = invoke.time - round(age_s * 1e9)
-    text = f"A client asks {host} for that write, now {format_age(age_s)} old, and {host} does not have it"
+    text = f"A client reads from {host} and does not see that write, which is now {format_age(age_s)} old"
     event = f"{_server(commit)} {'acknowledges' if commit.f == 'create' else 'returns'} a write"
     lines = [
         ExplanationLine(invoke.time, text, proof[-1].index, host),
         ExplanationLine(commit.time, event, commit.index, commit.server) if commit.type == "ok" else None,
     ]
-    why = f"{host} answered a read with outdated data{_standing(group, host, violation.leader, invoke.time)}"
+    why = f"{host} returned stale data{_standing(group, host, violation.leader, invoke.time)}"
     if violation.numbers.get("dirty"):
-        why = f"{commit.server or host} let a client read a write that did not last"
-    why = f"With the read mode {group.run.read_mode}, {why}" if group.run.read_mode else why
+        why = f"{commit.server or host} let a client read a write that was later rolled back"
+    why = f"With read mode {group.run.read_mode}, {why}" if group.run.read_mode else why
     successor = group.leadership_at(invoke.time, violation.leader) if violation.leader else None
     lines.append(elected_line(group, successor) if successor else None)
     return Diagnosis(why, lines, (since, max(invoke.time, violation.time)), scope=Scope([host], since, violation.time))
@@ -292,12 +305,12 @@ def _standing(group: Group, host: str, successor: str | None, time: int) -> str:
     """What a server was when it answered."""
     state, leader = group.state_at(host, time), group.words.leader
     if successor and (stance := persistence(group, host, group.leadership_at(time, successor), time)):
-        return f"; it {stance} after {successor} took over"
+        return f". It {stance} after {successor} took over"
     if state is None or not state.is_report:
         return ""
     if not settled(state):
-        return f" while it followed no {leader}" if state.role == "LOOKING" else ""
-    return f" as the {leader}" if state.role == "LEADING" else f" as a {group.words.follower}"
+        return f" while it had no {leader}" if state.role == "LOOKING" else ""
+    return f" while it was the {leader}" if state.role == "LEADING" else f" while it was a {group.words.follower}"
 
 
 def list_anomaly(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:

@@ -69,65 +69,80 @@ CAUSES: dict[Cause, CauseWords] = {
     "stopped": CauseWords("stopped", "{old} {was} stopped", "{old} was shut down"),
     "crashed": CauseWords(
         "crashed",
-        "{old} {crashed}, although no fault {had} taken it down",
-        "{old} crashed or was killed: its log continues with a start",
+        "{old} {crashed}, although no fault {had} killed it",
+        "{old} crashed or was killed: its log continues with a restart",
     ),
     "paused": CauseWords("paused", "{old} {hit} paused", "{old} stalled{stall}"),
-    "disk-slow": CauseWords("slow disk", in_logs="{witness} waited for its disk{stall}"),
+    "disk-slow": CauseWords("slow disk", in_logs="{witness} was blocked on disk I/O{stall}"),
     "disk-full": CauseWords("full disk", in_logs="{witness} could not write: its disk was full"),
-    "disk-failed": CauseWords("failing disk", in_logs="the disk of {witness} failed"),
-    "bad-certificate": CauseWords("bad certificate", in_logs="{witness} logged that a certificate was refused"),
+    "disk-failed": CauseWords("failing disk", in_logs="{witness}'s disk failed"),
+    "bad-certificate": CauseWords("bad certificate", in_logs="{witness} logged that a certificate was rejected"),
     "failed": CauseWords("error", in_logs="{witness} failed with an error"),
-    "transferred": CauseWords("asked to step down", "{old} {hit} asked to step down", "{old} handed the lead over"),
-    "removed": CauseWords("removed", "{old} {was} {probably}removed from the members"),
-    "isolated": CauseWords("cut off", "{old} {hit} cut off from {servers}"),
-    "refused": CauseWords("refused", "{old} {was} refused by {servers}", "{old}'s store denied it access"),
-    "store-lost": CauseWords("store unavailable", "the store {was} unavailable", "{old} lost contact with its store"),
+    "transferred": CauseWords(
+        "asked to step down", "{old} {hit} asked to step down", "{old} transferred its leadership"
+    ),
+    "removed": CauseWords("removed", "{old} {was} {probably}removed from the cluster"),
+    "isolated": CauseWords("isolated", "{old} {hit} isolated from {servers}"),
+    "refused": CauseWords(
+        "connection refused",
+        "{old} {was} getting connection resets from {servers}",
+        "the lock service denied {old} access",
+    ),
+    "store-lost": CauseWords(
+        "lock service unavailable", "the lock service {was} unavailable", "{old} lost contact with the lock service"
+    ),
     "store-slow": CauseWords(
-        "slow store", "the store {was} too slow to answer {old}", "{old}'s store did not answer in time"
+        "slow lock service",
+        "the lock service {was} too slow to respond to {old}",
+        "{old}'s request to the lock service timed out",
     ),
-    "store-error": CauseWords("store error", in_logs="{old}'s store answered with an error"),
-    "lock-lost": CauseWords("lock lost", in_logs="{old}'s store answered that it no longer held the lock"),
-    "degraded": CauseWords("a lesser fault", "the {fault} {was} in force"),
+    "store-error": CauseWords("lock service error", in_logs="{old} got an error from the lock service"),
+    "lock-lost": CauseWords("lock lost", in_logs="the lock service reported that {old} no longer held the lock"),
+    "degraded": CauseWords("minor fault", "the {fault} {was} active"),
     "lost-quorum": CauseWords(
-        "lost its quorum", "{old} {lost} {servers}, and thus its quorum", "{old} lost its quorum"
+        "lost its quorum", "{old} {lost} contact with {servers}, and with that its quorum", "{old} lost its quorum"
     ),
-    "abandoned": CauseWords("lost its followers", "{old} {lost} its quorum when {servers} {gave} up on it"),
+    "abandoned": CauseWords("lost its followers", "{old} {lost} its quorum when {servers} {stopped} following it"),
     "deposed": CauseWords(
         "deposed by a higher {epoch}",
         "{old} {was} {probably}deposed by {servers}'s higher {epoch}",
-        "{old} stepped down for a higher {epoch}",
+        "{old} stepped down after seeing a higher {epoch}",
     ),
     "disrupted": CauseWords(
         "deposed by a removed server",
         "{old} {was} {probably}deposed by the higher {epoch} of {servers}, a removed server",
     ),
-    "resigned": CauseWords("stepped down by itself", "{old} {stepped} down by itself", "{old} stepped down"),
+    "resigned": CauseWords("stepped down on its own", "{old} {stepped} down on its own", "{old} stepped down"),
     "disconnected": CauseWords("disconnected", in_logs="connections to {old} were closed or refused"),
-    "unresolved": CauseWords("unresolved", in_logs="{witness} could not resolve the address of {peer}"),
-    "silent": CauseWords("silent", in_logs="{old} did not answer in time"),
+    "unresolved": CauseWords("DNS failure", in_logs="{witness} could not resolve the address of {peer}"),
+    "silent": CauseWords("timeout", in_logs="{old} did not respond in time"),
     "unreachable": CauseWords("unreachable", in_logs="{witness} lost contact with {old}"),
     "unknown": CauseWords(
-        "unknown", "{old} {was} replaced for no known reason", "{witness} gave up on {old}; the logs do not say why"
+        "unknown",
+        "{old} {was} replaced for no known reason",
+        "{witness} stopped following {old}, but the logs do not say why",
     ),
 }
 
 
 @synonyms.with_terms
 class LeaderChange(msgspec.Struct):
-    """A change of leader: an election, the takeover of a lease, or a gap between two leaders in imported logs.
+    """A leader change: an election, a lease failover, or an outage between two leaders in imported logs.
 
     Attributes:
-        since: When the old leader was lost, or last acted, in nanoseconds of the history.  See also `start_s`.
-        until: When a quorum followed the new leader, or it first acted; without one, when the wait ended.
-        old_leader: The host that led before; None in the first election, or if logs do not name it.
-        new_leader: The host that won; None if the history ends without a leader.
-        epoch: The new leader's epoch or term, or its fencing token; None if the system reports none.
-        new_op: The index of the op that shows the new leadership; None if there was none.
-        group: The group, in a system that elects many leaders; otherwise None.
-        cause: Why the old leader was lost, such as "killed", "paused" or "isolated"; "start" in the first election.
-        fault: The id of the fault to blame, such as "f2"; None if there is none.
-        inferred: Whether a run's history only suggests the cause.
+        since: When the old leader lost leadership (with a lease: when it last worked as leader), in nanoseconds since
+            the start of the history. `start_s` is the same time in seconds.
+        until: When a quorum followed the new leader (with a lease: when it first worked as leader). If there was no
+            new leader, when the wait ended.
+        old_leader: The previous leader's host. None in the first election, or if the logs do not name it.
+        new_leader: The new leader's host. None if the history ends without a leader.
+        epoch: The new leader's epoch, term or fencing token. None if the system does not report one.
+        new_op: The index of the op that shows the new leader. None if there was no new leader.
+        group: The name of the group, in a system with one leader per group. Otherwise None.
+        cause: Why the old leader lost leadership, such as "killed", "paused" or "isolated". The cause of the first
+            election is "start".
+        fault: The ID of the fault that caused the change, such as "f2". None if no fault did.
+        inferred: True if the history suggests the cause but does not prove it.
     """
 
     since: Time
@@ -143,7 +158,7 @@ class LeaderChange(msgspec.Struct):
 
     @property
     def length_ns(self) -> int:
-        """The time without a leader.  Negative if two candidates for a lease overlapped."""
+        """The time without a leader, in nanoseconds. Negative if two lease holders overlapped."""
         return self.until - self.since
 
     @property
@@ -157,7 +172,7 @@ class LeaderChange(msgspec.Struct):
         return seconds(self.length_ns)
 
     def plain(self) -> LeaderChange:
-        """Drop the evidence that a finder's subclass adds.
+        """Returns this change as a plain `LeaderChange`, without the evidence that subclasses add.
 
         Returns:
             A copy with only the fields of this class.

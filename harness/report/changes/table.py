@@ -91,9 +91,10 @@ def tally(labels: Iterable[str]) -> str:
     """How often something happened, and why.
 
     >>> tally(["killed"]), tally(["paused", "killed", "killed"])
-    ('once: killed', '3 times: killed (2), paused (1)')
+    ('once. Cause: killed', '3 times. Causes: killed (2), paused (1)')
     """
     counts = Counter(labels)
     times = "once" if counts.total() == 1 else f"{thousands(counts.total())} times"
     causes = [f"{label} ({thousands(count)})" if len(counts) > 1 else label for label, count in counts.most_common()]
-    return f"{times}: {', '.join(causes)}"
+    heading = "Causes" if len(causes) > 1 else "Cause"
+    return f"{times}. {heading}: {', '.join(causes)}"

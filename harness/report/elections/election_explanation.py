@@ -62,13 +62,13 @@ def explain_election(election: Election, quote: Quote | None, stretches: Stretch
     lines = [*_prelude(loss, stretches, words), _loss_line(loss, quote, words), _outcome(election, words)]
     lines[-1:-1] = islice(_wait(election, stretches, words), max(0, LINES_MAX - len(lines)))
     lines = sorted((_printable(line) for line in lines), key=lambda line: line.time)
-    why = f"After a {words.leader} was lost, the longest time without one was {duration(election.length_ns)}."
+    why = f"The longest outage after losing a {words.leader} lasted {duration(election.length_ns)}."
     if loss.returned:
         deposed = "probably deposed" if loss.inferred else "deposed"
-        why = f"{loss.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
+        why = f"{loss.servers[0]} rejoined after a fault and {deposed} a healthy {words.leader}."
     if loss.cause == "disrupted":
         deposed = "probably deposed" if loss.inferred else "deposed"
-        why = f"{loss.servers[0]} had been removed, and still {deposed} the {words.leader}."
+        why = f"{loss.servers[0]} had been removed from the cluster, but still {deposed} the {words.leader}."
     faults = [visible(loss.fault.id)] if loss.fault else []
     servers = [visible(host) for host in (loss.leadership.host, *loss.servers)]
     return Explanation(visible(why), lines, faults, servers, (lines[0].time, lines[-1].time))
@@ -123,7 +123,7 @@ def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterat
             since = max(since, restored)
             delay = duration(restored - election.since)
             line = ExplanationLine(
-                restored, f"There is a healthy majority again, {delay} after the {words.leader} fell."
+                restored, f"There is a healthy majority again, {delay} after the {words.leader} was lost."
             )
             if fault := stretches.names_right_at(restored):
                 text = f"{sentence(fault_clause(fault, begins=False), fault.hosts)} {line.text}"

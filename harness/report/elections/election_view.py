@@ -56,7 +56,7 @@ BINS = 60
 _PHASES = {
     "Detection": attrgetter("detection_ns"),
     "Election": attrgetter("election_ns"),
-    "Catching up": attrgetter("catch_up_ns"),
+    "Catch-up": attrgetter("catch_up_ns"),
 }
 
 
@@ -164,29 +164,29 @@ def _table(
     shown = most_important(elections, importance, rows_max)
     phases = [name for name in _PHASES if name == "Election" or any(map(_PHASES[name], shown))]
     if labels := [_label(election, run.words) for election in elections if election.loss]:
-        lead = f"The {leader} fell {tally(labels)}."
+        lead = f"Leadership was lost {tally(labels)}."
     else:
-        lead = f"The first {leader} never fell." if elections else f"No server became the {leader}."
+        lead = f"The first {leader} never lost leadership." if elections else f"No server became the {leader}."
     detection = (
-        f"Detection lasts until the first server gives up on the old {leader}. " if "Detection" in phases else ""
+        f"Detection lasts until the first server stops following the old {leader}. " if "Detection" in phases else ""
     )
-    catch_up = ", and catching up until a quorum follows it" if "Catching up" in phases else ""
+    catch_up = f" Catch-up lasts until a quorum follows the new {leader}." if "Catch-up" in phases else ""
     return ChangeTable(
         "Elections",
         "election",
         [lead],
-        [f"Why the old {leader} fell", *phases, f"Without a {leader}", f"New {leader}"],
+        [f"Why the old {leader} was lost", *phases, f"Without a {leader}", f"New {leader}"],
         [_row(election, phases, shared, logs, run) for election in shown],
         len(elections),
         no_cause="The first election.",
-        footnote=f"{detection}The election lasts until the new {leader} has the votes{catch_up}.",
+        footnote=f"{detection}The election lasts until the new {leader} has enough votes.{catch_up}",
     )
 
 
 def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLogs, run: RunOp) -> ChangeRow:
     loss, winner, words = election.loss, election.winner, run.words
     quote = quote_of(loss, logs) if loss else None
-    no_majority = f"{duration(election.no_majority_ns)} of it with no healthy majority"
+    no_majority = f"including {duration(election.no_majority_ns)} without a healthy majority"
     total = Figure(duration(election.length_ns), no_majority if election.no_majority_ns else "")
     voters = [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes]
     notes = [f"votes: {' '.join(voters)}"] if voters else []
@@ -198,7 +198,7 @@ def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLo
         [*(Figure(duration(_PHASES[name](election))) for name in phases), total],
         visible(election.new_leader or ""),
         "" if election.epoch is None else f", {words.epoch}\u00a0{election.epoch}",
-        [*notes, "no quorum came to follow it"] if winner and not election.served else notes,
+        [*notes, "never followed by a quorum"] if winner and not election.served else notes,
         f"two {words.leaders} in this {words.epoch}" if election.epoch in shared else "",
     )
 
@@ -238,7 +238,7 @@ def _server_accounts(
         text, quote = describe_activities(host, stretches.activities(host, since, until), words), None
         give_ups = stretches.give_ups(host, since, until)
         if len(give_ups) > 1:
-            text += f" It started over {plural(len(give_ups), 'time')}."
+            text += f" It restarted the election {plural(len(give_ups), 'time')}."
         if give_ups:
             reasons = Counter(report.reason for report in give_ups)
             quote = quote_reason(max(give_ups, key=lambda report: reasons[report.reason]), logs)

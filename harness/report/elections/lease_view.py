@@ -32,8 +32,8 @@ LIMITS_MAX = 20
 """Maximum number of limits that the page lists.  The timeline shows all."""
 
 FENCE = (
-    "No lease can prevent this. To make it harmless, fence: send the lease's token with every write, "
-    "and have the receiver refuse a token lower than one that it has seen."
+    "No lease can prevent this. To make it harmless, use fencing: send the lease's token with every write, "
+    "and make the receiver reject any token lower than the highest it has seen."
 )
 
 _LABELS = {"crashed": "exited", "unknown": "no fault"}
@@ -56,7 +56,7 @@ class LeaseView(NamedTuple):
 
     terms: LeaseTerms
     setup: str
-    """Such as "3 candidates, a lease of 15 s in kubernetes"."""
+    """Such as "3 candidates, 15 s lease in kubernetes"."""
     changes: ChangeTable
     limits: list[LimitRow]
     """The longest first."""
@@ -120,7 +120,7 @@ def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> 
         "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
         "stale": hosts.index(leaderships[0].host) if has_older else None,
         "isLimit": is_limit,
-        "message": f"This is no violation, because {_describe_cause(overlap)}." if is_limit else "",
+        "message": f"This is not a violation, because {_describe_cause(overlap)}." if is_limit else "",
     }
 
 
@@ -135,10 +135,10 @@ def _length_ns(overlap: Violation) -> int:
 def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
     candidates, stores = plural(len(timeline.candidates), "candidate"), len(timeline.voters)
     if not stores:
-        return f"{candidates}, no store"
+        return f"{candidates}, no lock service"
     servers = f" on {stores} servers" if stores > 1 else ""
     assumed = " (assumed)" if lease.assumed else ""
-    return visible(f"{candidates}, a lease of {lease.duration_s:g} s{assumed} in {lease.store}{servers}")
+    return visible(f"{candidates}, {lease.duration_s:g} s lease{assumed} in {lease.store}{servers}")
 
 
 def _importance(row: ChangeRow) -> tuple[bool, int]:
@@ -148,12 +148,12 @@ def _importance(row: ChangeRow) -> tuple[bool, int]:
 
 def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
     if labels := [_LABELS.get(row.change.cause, CAUSES[row.change.cause].label) for row in rows]:
-        lead = f"The lease was taken over {tally(labels)}."
+        lead = f"The lease failed over {tally(labels)}."
     else:
-        lead = "The lease was never taken over." if timeline.lease_leaderships.all else "No candidate ever acted."
-    headings = ["Why the old holder lost the lease", "After the fault", "In between", "New holder"]
+        lead = "There was no failover." if timeline.lease_leaderships.all else "No candidate ever worked as leader."
+    headings = ["Why the old holder lost the lease", "Time since the fault", "Gap or overlap", "New holder"]
     return ChangeTable(
-        "Takeovers", "takeover", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)
+        "Failovers", "failover", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)
     )
 
 
@@ -176,8 +176,10 @@ def _in_between(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> Figure
         since, until = span_of(overlap)
         is_then = since <= min(old.until, new.until) + SLACK_NS and new.since <= until
         if is_then and {old.host, new.host} == set(overlap.servers):
-            both = f"both acted {describe_spans(overlap.spans)}" if overlap.spans else "the old holder acted again"
-            return Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (a limit)", link="limits")
+            both = f"two leaders {describe_spans(overlap.spans)}" if overlap.spans else "the old holder resumed work"
+            return (
+                Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (unavoidable)", link="limits")
+            )
     if failover.length_ns < 0:
-        return Figure(f"the old holder's last act was seen {duration(-failover.length_ns)} later")
-    return Figure(f"nobody acted for {duration(failover.length_ns)}")
+        return Figure(f"the old holder's last ACT line arrived {duration(-failover.length_ns)} later")
+    return Figure(f"no leader for {duration(failover.length_ns)}")

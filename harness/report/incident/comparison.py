@@ -122,22 +122,29 @@ def compare(
     before = list(_steps([change for change in incident.changes if change.group == group], words))
     now = list(_steps([change for change in elections if change.group == in_run], words))
     counts = [max(0, len(steps) - 1) for steps in (before, now)]
-    changed = f"{plural(counts[0], 'change')} of {words.leader}"
+    changed = f"{plural(counts[0], f'{words.leader} change')}"
     if not before or not now:
         sentence = f"There is nothing to compare: {'this run' if before else 'the incident'} shows no {words.leader}."
         return Comparison(before, now, False, sentence)
-    differences = [] if counts[0] == counts[1] else [f"The incident had {changed}, and the run had {counts[1]}."]
+    differences = [] if counts[0] == counts[1] else [f"The incident had {changed}, but this run had {counts[1]}."]
     for number, (old, new) in enumerate(zip(pairwise(before), pairwise(now), strict=False), 1):
         clauses = [*_cause_and_length(old[1].source, new[1].source, faults)]
         is_chance = new[1].source is not None and new[1].source.cause in ("deposed", "disrupted", "resigned")
         if {_won_again(*old), _won_again(*new)} == {True, False} and not is_chance:
-            clauses.append(f"the old {words.leader} won again in only one of them")
-        differences += [f"In change {number}, {'; '.join(clauses)}."] if clauses else []
+            clauses.append(f"the old {words.leader} was reelected in one of them but not in the other")
+        differences += [f"In {words.leader} change {number}, {'; '.join(clauses)}."] if clauses else []
     if differences:
         return Comparison(before, now, False, " ".join(["This run does not match the incident.", *differences[:3]]))
     if not counts[0]:
-        return Comparison(before, now, False, f"There is nothing to compare: neither had a change of {words.leader}.")
-    sentence = f"This run matches the incident: both had {changed}, with the same cause and a similar outage."
+        return Comparison(
+            before,
+            now,
+            False,
+            f"There is nothing to compare: the {words.leader} did not change in the incident or in this run.",
+        )
+    sentence = (
+        f"This run matches the incident: both had {changed}, with the same cause and an outage of similar length."
+    )
     return Comparison(before, now, True, sentence)
 
 
@@ -151,7 +158,7 @@ def _cause_and_length(
 ) -> Iterator[str]:
     """A clause for each of the two that differs."""
     if not isinstance(gap, Gap) or change is None:
-        yield "the logs show no gap"
+        yield "the incident's logs show no leaderless period"
         return
     blamed = next((fault for fault in faults if fault.id == change.fault), None)
     fault_type = blamed.type if blamed else ""
@@ -159,15 +166,18 @@ def _cause_and_length(
     causes |= {fault.type for fault in faults if fault.type == "dns" and _overlaps(fault, change)}
     if causes.intersection(_ALIKE.get(gap.cause, (gap.cause,))) <= set(_DEAD if gap.kept_running else ()):
         cause = f"{change.cause}{f' ({fault_type})' if fault_type else ''}"
-        theirs = "is not in the logs" if gap.cause == "unknown" else f"was {gap.cause}"
-        yield visible(f"the incident's cause {theirs}, and the run's was {cause}")
+        theirs = "is not shown in the logs" if gap.cause == "unknown" else f"was {gap.cause}"
+        yield visible(f"the incident's cause {theirs}, while this run's cause was {cause}")
     is_open = gap.new_leader is None and not gap.has_unnamed_successor
     (least_ns, most_ns), length_ns = _likely_ns(gap), max(change.length_ns, BRIEF_NS)
     is_unknown = not (gap.figure_ns or least_ns or is_open) and (gap.at_most_ns or math.inf) > FACTOR * TIMEOUT_NS
     stalled = blamed.started if blamed and fault_type in _STALLED else None  # a run counts a stalled leader as leading
     is_shorter = least_ns > FACTOR * max(length_ns, change.until - (stalled or change.since))
     if is_unknown or is_shorter or (length_ns > FACTOR * most_ns and not is_open):
-        yield f"the incident's outage lasted {gap_length(gap)}, and the run's {duration(max(0, change.length_ns))}"
+        yield (
+            f"the incident's outage lasted {gap_length(gap)}, while this run's lasted "
+            f"{duration(max(0, change.length_ns))}"
+        )
 
 
 def _likely_ns(gap: Gap) -> tuple[int, int]:

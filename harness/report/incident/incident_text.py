@@ -23,7 +23,7 @@ from onethrone.harness.systems.logs.log_parsing import shorten
 ROWS_MAX = 16
 BRIEF_MAX = 3
 """Maximum number of further gaps, and of lines of proof in the brief text."""
-NO_GUESS = "No fault is guessed: no line shows one that Onethrone can inject."
+NO_GUESS = "No schedule was guessed, because the logs show no fault that Onethrone can inject."
 _SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
 _SERIOUS |= {"store-denied", "store-error", "store-lost", "failover-failed"}
 """The symptoms that the brief text shows even if no gap is near."""
@@ -38,12 +38,12 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
     files = plural(sum(bool(file.servers) for file in view.files), "file")
     caveat = _main_caveat(view, verdict)
     rows = {
-        "Proof": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
+        "Evidence": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
         "Cause": [*_cause_lines(gap, view)] if gap else [],
         "Also": [*_other_lines(gap, view)],
-        "Read": [f"{files} of {view.system}, {view.span}"],
-        "Doubt": [caveat] if is_failed and caveat else [],
-        "Unknown": [] if is_failed else [f"Logs never prove a cluster valid. {caveat}".strip()],
+        "Logs": [f"{files} from {view.system}, {view.span}"],
+        "Caveat": [caveat] if is_failed and caveat else [],
+        "Note": [] if is_failed else [f"Logs alone cannot prove that a cluster is correct. {caveat}".strip()],
         "Report": [str(report)] if report.is_file() else [],
         "Next": [steps_after_import(path)[0].command],
     }
@@ -74,7 +74,7 @@ def _other_lines(main: Gap | None, view: IncidentView) -> Iterator[str]:
     serious = [total.first for total in view.incident.symptoms if total.first.kind in _SERIOUS]
     clues += [*{clue.kind: clue for clue in reversed(serious) if clue.kind not in kinds}.values()][:BRIEF_MAX]
     rows = [(clue.time, wording.clue(clue)) for clue in clues]
-    rows += [(gap.since, f"nobody led for {gap_length(gap)}. {wording.cause(gap)}") for gap in longest[:BRIEF_MAX]]
+    rows += [(gap.since, f"no leader for {gap_length(gap)}. {wording.cause(gap)}") for gap in longest[:BRIEF_MAX]]
     yield from (f"{view.clock.second(time)} {text}" for time, text in sorted(rows))
     yield from filter(None, [wording.placeholders()])
 
@@ -84,7 +84,7 @@ def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
     files, clocks = view.imported.files, view.imported.clocks.values()
     problems = [f"{file.path}: {[*file.notes, 'not recognized'][0]}" for file in files if not file.servers]
     problems += (
-        [] if view.incident.is_complete else ["There are too many elections. Use --since to see the later ones."]
+        [] if view.incident.is_complete else ["The logs contain too many elections. Use --since to see the later ones."]
     )
     problems += caveats(verdict)
     problems += [view.wording.clue(total.first) for total in view.incident.symptoms if total.first.kind == "unclear"]
@@ -92,7 +92,7 @@ def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
     are_times_unsure = any(file.year == "assumed" for file in files) or any(clock.steps for clock in clocks)
     problems += [*view.assumptions, view.unlogged] if are_times_unsure else [view.unlogged, *view.assumptions]
     first, *rest = [*filter(None, problems)] or [""]
-    return visible(f"{first} (-v has more)" if rest else first)
+    return visible(f"{first} (use -v to see more)" if rest else first)
 
 
 def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> str:
@@ -105,12 +105,12 @@ def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> st
     opening = [view.verdict_text if is_failed else "", view.headline, view.details, *view.flapping, view.unlogged]
     blocks = [
         [line for line in opening if line],
-        _titled("Proof:", [*proof_lines(path, verdict, view)]),
+        _titled("Evidence:", [*proof_lines(path, verdict, view)]),
         _titled(f"{view.system}, {view.span}:", [*_leader_lines(view)]),
-        _titled("What else the servers logged:", [*symptom_lines(view, verdict)]),
+        _titled("Other events in the logs:", [*symptom_lines(view, verdict)]),
         _titled("Files:", [*file_lines(view)]),
         ["Servers:", *table(view.servers)] if view.servers else [],
-        _titled("Assumed:", [f"- {assumption}" for assumption in view.assumptions]),
+        _titled("Assumptions:", [f"- {assumption}" for assumption in view.assumptions]),
         _titled("Notes:", [f"- {visible(note)}" for note in caveats(verdict)]),
         [] if is_failed else [view.verdict_text],
         [*_guess_lines(path)],
@@ -124,7 +124,7 @@ def _guess_lines(path: Path) -> Iterator[str]:
     if path.is_dir() and not (path / "schedule.toml").exists():
         yield NO_GUESS
     elif path.is_dir() and not (path / "plan.toml").exists():
-        yield f"The guessed faults are in {path / 'schedule.toml'}, which says what you need to run them."
+        yield f"The guessed faults are in {path / 'schedule.toml'}. The comment at the top explains how to run them."
 
 
 def caveats(verdict: Verdict) -> list[str]:
@@ -146,7 +146,7 @@ def _change_lines(changes: ChangeTable, clock: WallClock) -> Iterator[str]:
     for row in changes.rows:
         group, at, length = f"{row.group}: " if row.group else "", clock.time(row.change.since), row.figures[-1]
         if length.text:
-            yield f"{at}  {group}nobody, for {' '.join(filter(None, [length.text, length.note]))}. {row.why}"
+            yield f"{at}  {group}no leader for {' '.join(filter(None, [length.text, length.note]))}. {row.why}"
             hints = {hint.op for hint in row.change.hints} if isinstance(row.change, Gap) else set()
             quotes = [quote for quote in row.quotes if quote is row.quotes[0] or quote.op in hints]
             yield from (f"{'':{len(at)}}    {_quote(quote.host, quote.text)}" for quote in quotes)
@@ -160,9 +160,15 @@ def _leader_lines(view: IncidentView) -> Iterator[str]:
     changes = view.changes
     yield from _change_lines(changes, view.clock)
     if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
-        yield "A gap counts from the first line that shows it. A leader may fail a timeout before anybody notices."
+        yield (
+            "A leaderless period is measured from the first log line that shows it. The leader may have failed up to "
+            "one timeout earlier."
+        )
     if changes.total > len(changes.rows):
-        yield f"These are the {len(changes.rows)} longest gaps of {thousands(changes.total)}; see {changes.file}."
+        yield (
+            f"These are the {len(changes.rows)} longest of {thousands(changes.total)} leaderless periods. "
+            f"{changes.file} lists them all."
+        )
 
 
 def symptom_lines(view: IncidentView, verdict: Verdict) -> Iterator[str]:
@@ -173,7 +179,7 @@ def symptom_lines(view: IncidentView, verdict: Verdict) -> Iterator[str]:
     rows += [(e.time, visible(f"{', '.join(e.hosts)}: {truncate(e.description, QUOTE_MAX)}")) for e in errors]
     yield from (f"{view.clock.time(time)}  {text}" for time, text in sorted(rows))
     if ROWS_MAX in (len(view.symptoms), len(errors)):
-        yield "The report has the rest."
+        yield "See the report for the rest."
 
 
 def file_lines(view: IncidentView) -> Iterator[str]:

@@ -25,6 +25,15 @@ from onethrone.harness.report.incident.wall_clock import WallClock
 from onethrone.harness.results.run_op import run_of
 
 MARGIN_NS = 1_000_000_000
+_SKIP_REASONS = {
+    "unreadable": "unparsable",
+    "without a time": "without a timestamp",
+    "repeated": "duplicated",
+    "about a leader, but not understood": "about leadership but not recognized",
+    "added by the collector": "added by the log collector",
+    "of no known system": "from an unsupported system",
+}
+"""How to show the keys of `ImportedFile.skipped`. The keys are stored in histories, so they cannot be reworded."""
 
 
 class SymptomRow(NamedTuple):
@@ -97,14 +106,18 @@ def incident_view(
     flapping = [text for burst in incident.flapping[:rows_max] if (text := wording.flapping(burst)) != headline]
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
-    cut = f"There are too many elections, so this summary ends at {clock.second(incident.length_ns)}."
+    cut = f"The logs contain too many elections, so this summary stops at {clock.second(incident.length_ns)}."
     return IncidentView(
         incident,
         clock,
         visible(f"{imported.title or imported.system} {imported.version}".strip()),
         f"{first} to {clock.second(end)}{year} ({clock.zone})",
         headline,
-        " ".join(filter(None, [wording.details(), "" if incident.is_complete else f"{cut} Use --since to see more."])),
+        " ".join(
+            filter(
+                None, [wording.details(), "" if incident.is_complete else f"{cut} Use --since to see the later ones."]
+            )
+        ),
         flapping,
         _explanation(gap, incident, wording) if gap else NO_EXPLANATION,
         gap.group if gap else None,
@@ -150,19 +163,22 @@ def _table(
             row = row._replace(leader=wording.leader(own), notes=notes, steps=_steps(own, clock))
         return row
 
-    quiet = f"The logs show no {leader} and no election. They may be from a quiet time: import a longer stretch."
+    quiet = (
+        f"The logs show no {leader} and no election. They may cover only a quiet period, so try importing a longer "
+        "time range."
+    )
     footnote = (
-        f"A gap begins with the first line that shows it. If the old {leader} logged nothing itself, "
+        f"A leaderless period is measured from the first log line that shows it. If the old {leader} logged nothing, "
         "it may have failed earlier, by up to the system's timeout."
     )
     return ChangeTable(
-        "Who led when",
-        "gap",
+        "Leadership history",
+        "leaderless period",
         flapping if changes else [quiet],
-        [f"Why there was no {leader}", "For how long", f"Next {leader}"],
+        [f"Why there was no {leader}", "Duration", f"Next {leader}"],
         [row(change) for change in most_important(changes, importance, rows_max)],
         len(changes),
-        no_cause=f"The logs show no gap before this {leader}.",
+        no_cause=f"The logs show no leaderless period before this {leader}.",
         footnote=footnote if incident.gaps else "",
         group_heading=run.words.group.capitalize() if len(incident.labels) > 1 else "",
         file=FILE_NAME,
@@ -173,11 +189,11 @@ def _with_gap(row: ChangeRow, gap: Gap, wording: Wording, run: RunOp) -> ChangeR
     """Adds the cause and the length, and how the gap ended unless a new leadership did that."""
     assert run.imported is not None
     if gap.new_leader:
-        leader, notes = visible(gap.new_leader), ["continues to lead"]
+        leader, notes = visible(gap.new_leader), [f"remains {run.words.leader}"]
     elif gap.has_unnamed_successor:
         leader, notes = "a server that the logs do not name", []
     else:
-        leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the logs end"]
+        leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the end of the logs"]
     bounds = "" if gap.is_routine or not gap_bounds(gap) else f"({gap_bounds(gap)})"
     length = Figure(gap_length(gap), " ".join(filter(None, [_uncertainty(gap, run.imported), bounds])))
     return row._replace(why=wording.cause(gap), quotes=_quotes(gap), figures=[length], leader=leader, notes=notes)
@@ -200,7 +216,7 @@ def _quotes(gap: Gap) -> list[Quote]:
 
 def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
     """For how long, and who says so."""
-    length = "until the logs end" if leader.until is None else f"for {duration(leader.until - leader.since)}"
+    length = "until the end of the logs" if leader.until is None else f"for {duration(leader.until - leader.since)}"
     length = f"last seen at {clock.time(leader.until)}" if leader.ends_unseen and leader.until is not None else length
     witness = "" if leader.seen_by == leader.host else f"according to {visible(leader.seen_by)}"
     text = ", ".join(filter(None, [length if run.standing_leader else "", witness]))
@@ -215,24 +231,24 @@ def _uncertainty(gap: Gap, imported: Imported) -> str:
     if not gap.figure_ns or gap.is_routine or gap.is_uncertain:
         return ""
     if len(gap.clocks) > 1 and (gap.error_ns > gap.length_ns or not all(clock.is_bounded for clock in clocks)):
-        return visible(f"if the clocks of {join_with_and(gap.clocks)} agree")
+        return visible(f"assuming that the clocks of {join_with_and(gap.clocks)} agree")
     return f"± {duration(error_ns)}" if error_ns > 2_000_000 else ""
 
 
 def _explanation(gap: Gap, incident: Incident, wording: Wording) -> Explanation:
     def step(clue: Clue) -> str:
         is_fall = clue.kind == "LOOKING" and clue.host == gap.old_leader
-        return visible(f"{clue.host} no longer leads.") if is_fall else f"{wording.clue(clue)}."
+        return visible(f"{clue.host} loses leadership.") if is_fall else f"{wording.clue(clue)}."
 
     lines = [ExplanationLine(clue.time, step(clue), clue.op, clue.host) for clue in (*gap.clues, *gap.hints)]
     leader = next((own for own in incident.leaders if own.op == gap.new_op), None)
     if leader:
         is_own, name = gap.clocks[-1] == leader.host, wording.leader(leader)
         lines = [line for line in lines if line.op != leader.op]
-        text = f"{name} leads." if is_own else f"{visible(gap.clocks[-1])} follows {name}."
+        text = f"{name} takes over." if is_own else f"{visible(gap.clocks[-1])} follows {name}."
         lines.append(ExplanationLine(gap.until, text, leader.op, leader.host if is_own else gap.clocks[-1]))
     if gap.began_unseen and gap.last_seen is not None and gap.last_seen < gap.since:
-        lines.append(ExplanationLine(gap.last_seen, visible(f"{gap.old_leader} is last seen leading."), None, None))
+        lines.append(ExplanationLine(gap.last_seen, visible(f"{gap.old_leader} is last seen as leader."), None, None))
     lines.sort(key=lambda line: line.time)
     bursts = (
         burst for burst in incident.flapping if burst.group == gap.group and burst.since <= gap.since <= burst.until
@@ -269,12 +285,20 @@ def _printable(clue: Clue) -> Clue:
 def _file_row(file: ImportedFile) -> FileRow:
     form = " in ".join(filter(None, [file.layout, file.envelope]))
     taken_for = f"{file.system}{f' ({form})' if form else ''}" if file.system else "not recognized"
-    skipped = ", ".join(f"{thousands(count)} {reason}" for reason, count in file.skipped.items() if count)
-    lines = f"{thousands(file.understood)} of {thousands(file.lines)} line{'s' if file.lines != 1 else ''} understood"
+    skipped = ", ".join(f"{thousands(count)} {_skip_reason(reason)}" for reason, count in file.skipped.items() if count)
+    lines = f"{thousands(file.understood)} of {thousands(file.lines)} line{'s' if file.lines != 1 else ''} recognized"
     notes = [*([f"skipped: {skipped}"] if skipped else []), *_time_notes(file), *file.notes]
     return FileRow(
         visible(file.path), visible(taken_for), visible(", ".join(file.servers)), lines, [*map(visible, notes)]
     )
+
+
+def _skip_reason(key: str) -> str:
+    if key in _SKIP_REASONS:
+        return _SKIP_REASONS[key]
+    if key.startswith("of "):  # "of etcd", "of other programs"
+        return f"from {key.removeprefix('of ')}"
+    return key
 
 
 def _time_notes(file: ImportedFile) -> Iterator[str]:
@@ -288,32 +312,36 @@ def _time_notes(file: ImportedFile) -> Iterator[str]:
 def _server_text(host: str, imported: Imported, clock: WallClock) -> str:
     server = imported.servers.get(host)
     names = [name for name in server.names if name != host] if server else []
-    parts = [f"also called {', '.join(names[:4])}"] if names else []
+    parts = [f"also known as {', '.join(names[:4])}"] if names else []
     if server is None or server.since is None or server.until is None:
         parts.append("no log")
     else:
         parts.append(f"log from {clock.second(server.since)} to {clock.second(server.until)}")
     if host in imported.clocks and len(imported.clocks) > 1:
         is_reference = host == imported.reference
-        parts.append("all times use its clock" if is_reference else _offset(imported.clocks[host], imported.reference))
+        parts.append(
+            "all times are shown on this server's clock"
+            if is_reference
+            else _offset(imported.clocks[host], imported.reference)
+        )
     return visible("; ".join(parts))
 
 
 def _offset(clock: ImportedClock, reference: str) -> str:
     moved = f"{'back' if clock.offset_ns > 0 else 'forward'} by {duration(abs(clock.offset_ns))}"
-    corrected = f", so its times were moved {moved}" if clock.offset_ns else ""
+    corrected = f", so its timestamps were shifted {moved}" if clock.offset_ns else ""
     if clock.contradictory:
-        return f"its clock jumped or drifted against {reference}'s{corrected}"
+        return f"its clock jumped or drifted relative to {reference}'s{corrected}"
     if clock.min_ns is None and clock.max_ns is None:
-        return f"nothing shows how far its clock is from {reference}'s{corrected}"
+        return f"its clock offset from {reference} is unknown{corrected}"
     low, high = _apart(clock.min_ns, "behind"), _apart(clock.max_ns, "ahead")
     if low and high:
         bounds = f"between {low} and {high}"
     elif low:
-        bounds = f"at most {low}, and may be far ahead" if (clock.min_ns or 0) <= 0 else f"at least {low}"
+        bounds = f"at most {low}, but could be far ahead" if (clock.min_ns or 0) <= 0 else f"at least {low}"
     else:
-        bounds = f"at most {high}, and may be far behind" if (clock.max_ns or 0) >= 0 else f"at least {high}"
-    return f"compared with {reference}'s, its clock is {bounds}{corrected}"
+        bounds = f"at most {high}, but could be far behind" if (clock.max_ns or 0) >= 0 else f"at least {high}"
+    return f"relative to {reference}, its clock is {bounds}{corrected}"
 
 
 def _apart(ns: int | None, side_of_zero: str) -> str:
@@ -324,7 +352,9 @@ def _unlogged(run: RunOp, incident: Incident) -> str:
     """Whose logs are missing, and what that leaves unknown about the last leader."""
     hosts = [host for host, server in run.ensemble.items() if not server.logged]
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
-    sentence = f"There is no log of {names}: only the other servers mention {'them' if hosts[1:] else 'it'}."
+    sentence = f"There is no log from {names}. Only the other servers' logs mention {'them' if hosts[1:] else 'it'}."
     is_unconfirmed = (hosts or len(run.ensemble) < 2) and any(leader.until is None for leader in incident.leaders)
-    caveat = "A server may learn of a change late, so the last seconds are uncertain." if is_unconfirmed else ""
+    caveat = (
+        "Servers can learn of a leader change late, so the last few seconds are uncertain." if is_unconfirmed else ""
+    )
     return visible(f"{sentence if hosts else ''} {caveat}".strip())

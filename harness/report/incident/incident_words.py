@@ -32,41 +32,41 @@ _CLUES = {
     "peer-unresolved": "{host} cannot resolve the address of {peer}",
     "peer-lost": "{host} loses contact with {peer}",
     "peer-suspected": "{host} suspects that {peer} has failed",
-    "peer-back": "{host} reaches {peer}",
+    "peer-back": "{host} can reach {peer}",
     "leader-timeout": "{host} times out waiting for its {leader}",
     "lost-quorum": "{host} has no quorum",
     "stall": "{host} stalls",
     "silence": "{host} has logged nothing",
-    "slow-disk": "{host} waits for its disk",
-    "disk-full": '{host} has a full disk: "{line}"',
-    "disk-failed": '{host} has a failing disk: "{line}"',
-    "bad-certificate": '{host} logs a bad certificate: "{line}"',
-    "removed": "{host} logs that {removed} is no longer a member",
+    "slow-disk": "{host} is blocked on disk I/O",
+    "disk-full": '{host} runs out of disk space: "{line}"',
+    "disk-failed": '{host} reports a disk error: "{line}"',
+    "bad-certificate": '{host} reports a certificate error: "{line}"',
+    "removed": "{host} logs that {removed} was removed from the cluster",
     "failure": '{host} logs an error: "{line}"',
     "fatal": '{host} crashes: "{line}"',
-    "store-slow": "{host} gets no answer from its store in time",
-    "store-denied": '{host} has no permission at its store: "{line}"',
-    "transfer": "{host} takes part in a handover",
-    "higher-epoch": "{host} meets a higher {epoch}",
+    "store-slow": "{host} times out waiting for the lock service",
+    "store-denied": '{host} is denied access to the lock service: "{line}"',
+    "transfer": "{host} takes part in a leadership transfer",
+    "higher-epoch": "{host} sees a higher {epoch}",
     "resigns": '{host} steps down: "{line}"',
-    "store-lost": "{host} cannot reach a server of its store",
-    "store-error": '{host} gets an error from its store: "{line}"',
-    "lock-lost": '{host} finds its lock or its lease gone: "{line}"',
-    "pre-vote-failed": "{host} wins no pre-vote",
+    "store-lost": "{host} cannot reach one of the lock service's servers",
+    "store-error": '{host} gets an error from the lock service: "{line}"',
+    "lock-lost": '{host} finds that it has lost its lock or lease: "{line}"',
+    "pre-vote-failed": "{host} fails to win a pre-vote",
     "promoting": "{host} holds the lock, but is still being promoted",
-    "no-data": "{host} starts without data",
-    "led-before": "{host} has led since before its log begins",
-    "primary-down": "{host} finds {primary} down",
-    "primary-confirmed": "{host} learns that a quorum finds {primary} down",
-    "primary-back": "{host} reaches {primary} again",
+    "no-data": "{host} starts with no data",
+    "led-before": "{host} was already {leader} when its log begins",
+    "primary-down": "{host} reports that {primary} is down",
+    "primary-confirmed": "{host} learns that a quorum agrees that {primary} is down",
+    "primary-back": "{host} can reach {primary} again",
     "failover": "{host} switches to {primary}",
-    "failover-failed": '{host} gives up a failover: "{line}"',
-    "unclear": '{host} logs a line that we do not understand: "{line}"',
+    "failover-failed": '{host} aborts a failover: "{line}"',
+    "unclear": '{host} logs a line that Onethrone cannot interpret: "{line}"',
     "warning": '{host} logs "{line}"',
     "starting": "{host} starts",
     "down": "{host} shuts down",
     "LOOKING": "{host} has no {leader}",
-    "FOLLOWING": "{host} turns to another {leader}",
+    "FOLLOWING": "{host} starts following another {leader}",
     "LEADING": "{host} wins an election",
 }
 
@@ -142,73 +142,93 @@ class Wording:
             return self._about(gap.group, self._gap_headline(gap))
         led = [total for total in incident.symptoms if total.first.kind == "led-before"]
         if led and not incident.leaders:
-            seen = f"{led[-1].first.host} was last seen leading at {self._clock.second(led[-1].last_time)}"
+            seen = f"{led[-1].first.host} was last seen as {leader} at {self._clock.second(led[-1].last_time)}"
             return self._about(None, f'{seen}, and logged "{visible(shorten(led[-1].first.line, QUOTE_MAX))}"')
         if not incident.leaders:
-            return f"The logs show no established {leader}."
+            return f"The logs show no confirmed {leader}."
         return self._leaders_headline()
 
     def _leaders_headline(self) -> str:
         incident, leader, last = self._incident, self._words.leader, self._incident.leaders[-1]
         if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
-            seen = f"{self.leader(lost)} was last seen leading at {self._clock.second(lost.until or 0)}"
-            return self._about(lost.group, f"{seen}; the logs do not show who led after that")
+            seen = f"{self.leader(lost)} was last seen as {leader} at {self._clock.second(lost.until or 0)}"
+            return self._about(lost.group, f"{seen}; the logs do not show who was {leader} after that")
         if len(incident.leaders) > 1 and len({leader.group for leader in incident.leaders}) == len(incident.leaders):
             each, starts = plural(len(incident.leaders), self._words.group), {gap.new_op for gap in incident.gaps}
             new = [own.since for own in incident.leaders if own.op not in starts and not incident.is_about_primaries]
             if not new:
-                return f"Each of {each} kept its {leader}."
-            return f"Each of {each} got a {leader}, from {self._clock.second(new[0])} on; the logs show no earlier one."
+                return f"Each of the {each} kept its {leader}."
+            return (
+                f"Each of the {each} elected a {leader}, starting at {self._clock.second(new[0])}. The logs show no "
+                f"earlier {leader}."
+            )
         at = self._clock.second(last.since)
         if len(incident.leaders) > 1:
             return self._about(
                 last.group,
-                f"the logs show {len(incident.leaders)} elections; {self.leader(last)} won the last, at {at}",
+                f"the logs show {len(incident.leaders)} elections; {self.leader(last)} won the last one at {at}",
             )
-        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, from {at}")
+        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, starting at {at}")
 
     def _gap_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
         who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"there was no {leader}"
         if gap.began_unseen and gap.last_seen is not None:
-            seen = f"{gap.old_leader} was last seen leading at {self._clock.second(gap.last_seen)}"
-            successor = f"{gap.new_leader} led by {self._clock.second(gap.until)}, after {length} without a {leader}"
+            seen = f"{gap.old_leader} was last seen as {leader} at {self._clock.second(gap.last_seen)}"
+            successor = (
+                f"{gap.new_leader} had taken over by {self._clock.second(gap.until)}, after {length} without a {leader}"
+            )
             return f"{seen}; {successor}" if gap.new_leader else f"{seen}, and the logs show no successor"
         if gap.has_unnamed_successor or gap.is_same_leadership:
             sequel = (
-                f"then {gap.new_leader} continued to lead" if gap.new_leader else "the logs do not name the next one"
+                f"then {gap.new_leader} continued as {leader}"
+                if gap.new_leader
+                else "the logs do not name the next {leader}"
             )
-            return f"{who} for {length} at {at}; {sequel}"
+            return f"{who} for {length}, starting at {at}; {sequel}"
         if gap.new_leader is None:
             successors = (own for own in self._incident.leaders if own.group == gap.group and own.since > gap.until)
             if later := next(successors, None):
-                lost = f"{gap.old_leader} lost the lead" if gap.old_leader and not gap.is_partial else who
-                return f"{lost} at {at}, for {length}; {later.host} led by {self._clock.second(later.since)}"
+                lost = f"{gap.old_leader} lost leadership" if gap.old_leader and not gap.is_partial else who
+                return (
+                    f"{lost} at {at}, and the outage lasted {length}; {later.host} had taken over by "
+                    f"{self._clock.second(later.since)}"
+                )
             is_end = not (gap.length_ns or gap.is_partial)
             if gap.old_leader and (gap.cause == "stopped" or is_end or gap.seen_by == [gap.old_leader]):
-                return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor"
-            faded = f"{who} for {length} at {at}; the logs do not show how that ended"
-            return faded if gap.fades_out else f"{who} from {at} until the logs end"
+                return f"{gap.old_leader} stopped being {leader} at {at}, and the logs show no successor"
+            faded = f"{who} for {length}, starting at {at}; the logs do not show how the outage ended"
+            return faded if gap.fades_out else f"{who} from {at} until the end of the logs"
         return self._failover_headline(gap)
 
     def _failover_headline(self, gap: Gap) -> str:
         leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
         if gap.old_leader is None:
-            wait = f", after {length} without one" if (gap.figure_ns or 0) >= INSTANT_NS else ""
-            return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}"
-        successor = "it was elected again" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
+            wait = f", after {length} without a {leader}" if (gap.figure_ns or 0) >= INSTANT_NS else ""
+            return f"{gap.new_leader} became {leader} at {self._clock.second(gap.until)}{wait}"
+        successor = "it was reelected" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
         if (gap.began_earlier or gap.ended_earlier) and (gap.figure_ns or 0) < INSTANT_NS and not gap.is_uncertain:
-            return f"{gap.old_leader} lost the lead at {at}, and {successor}"
-        proviso = ", if their clocks agree" if len(gap.clocks) > 1 and gap.figure_ns and _needs_clocks(gap) else ""
-        return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}{proviso}"
+            return f"{gap.old_leader} lost leadership at {at}, and {successor}"
+        proviso = (
+            ", assuming that the servers' clocks agree"
+            if len(gap.clocks) > 1 and gap.figure_ns and _needs_clocks(gap)
+            else ""
+        )
+        return f"{gap.old_leader} lost leadership at {at}; {successor} after {length}{proviso}"
 
     def details(self) -> str:
         """What the headline leaves out: the number of losses, their time in all, and wins that came to nothing."""
         hosts = self._incident.unestablished
         verb = "were" if len(hosts) > 1 else "was"
-        wins = f"{join_with_and(hosts[:5])} won an election, but {verb} not established in these logs." if hosts else ""
+        wins = ""
+        if hosts:
+            winners = join_with_and(hosts[:5])
+            wins = f"{winners} won an election, but {verb} never confirmed as {self._words.leader} in these logs."
         unclear = sum(total.count for total in self._incident.symptoms if total.first.kind == "unclear")
-        caveat = f"This may be incomplete: we do not understand {plural(unclear, 'line')} about a {self._words.leader}."
+        caveat = (
+            f"This summary may be incomplete: Onethrone could not interpret {plural(unclear, 'line')} about the "
+            f"{self._words.leader}."
+        )
         failed = sum(total.count for total in self._incident.symptoms if total.first.kind == "failover-failed")
         wins = f"{plural(failed, 'failover')} failed." if failed else wins
         return visible(" ".join(filter(None, [self._losses(), wins, caveat if unclear else "", self.placeholders()])))
@@ -216,7 +236,7 @@ class Wording:
     def placeholders(self) -> str:
         """A sentence on the addresses that never led; empty if there are none."""
         addresses = join_with_and(self._incident.placeholders[:3])
-        return visible(f"{addresses} never answered, and then the configuration was changed." if addresses else "")
+        return visible(f"{addresses} never responded, and the configuration was later changed." if addresses else "")
 
     def _losses(self) -> str:
         gaps = [gap for gap in self._incident.gaps if gap.old_leader and not (gap.is_routine or gap.is_partial)]
@@ -230,10 +250,10 @@ class Wording:
         groups = len({gap.group for gap in gaps})
         where = f", in {plural(groups, self._words.group)}" if groups > 1 else ""
         if not is_measured:
-            return f"A {leader} was lost {len(gaps)} times{where}. The logs do not show for how long."
+            return f"Leadership was lost {len(gaps)} times{where}. The logs do not show for how long."
         return (
-            f"The logs show {len(gaps)} gaps without a {leader}{where or total}. "
-            f"The longest began at {self._clock.second(longest.since)}, and lasted {gap_length(longest)}."
+            f"The logs show {len(gaps)} periods without a {leader}{where or total}. The longest began at "
+            f"{self._clock.second(longest.since)} and lasted {gap_length(longest)}."
         )
 
     def flapping(self, flapping: Flapping) -> str:
@@ -241,7 +261,8 @@ class Wording:
         span, at = duration(flapping.until - flapping.since), self._clock.second(flapping.since)
         return self._about(
             flapping.group,
-            f"the {self._words.leader} flapped: it was lost {flapping.losses} times in {span}, from {at}",
+            f"leadership flapped: the {self._words.leader} was lost {flapping.losses} times in {span}, starting at "
+            f"{at}",
         )
 
     def _about(self, group: str | None, clause: str) -> str:
@@ -263,18 +284,22 @@ class Wording:
             yield f"{clue.host} crashed."
         elif clue.kind == "silence":
             has_answer = any(other.kind == "lock-lost" for other in gap.clues)
-            sequel = "its lock expired. Its store still answered" if has_answer else "then could not renew its lock"
+            sequel = (
+                "its lock expired. The lock service was still responding"
+                if has_answer
+                else "then could not renew its lock"
+            )
             yield f"{clue.host} logged nothing{_lasting(clue)}, and {sequel}."
         elif clue.kind == "removed":
-            yield f"{clue.peer or clue.host} was removed as a member."
+            yield f"{clue.peer or clue.host} was removed from the cluster."
         elif gap.cause == "unknown" and gap.old_leader is None:
-            yield f"The logs do not show who led before, or why {clue.host} had no {words.leader}."
+            yield f"The logs do not show who the previous {words.leader} was, or why {clue.host} had no {words.leader}."
         elif gap.cause == "transferred" and gap.old_leader is None:
-            yield f"{clue.host} took part in a handover."
+            yield f"{clue.host} took part in a leadership transfer."
         elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
-            yield f"{clue.host} heard from no {words.leader} in time."
+            yield f"{clue.host} timed out waiting for a {words.leader}."
         elif gap.cause == "unknown" and (clue.kind == "LEADING" or gap.began_unseen):
-            yield f"The logs do not say what became of {gap.old_leader}."
+            yield f"The logs do not show what happened to {gap.old_leader}."
         else:
             fields = {"old": gap.old_leader or peer, "witness": clue.host, "peer": peer, "stall": _lasting(clue)}
             yield sentence(CAUSES[gap.cause].in_logs.format(epoch=words.epoch, **fields), self._hosts)
@@ -282,19 +307,22 @@ class Wording:
     def _circumstances(self, gap: Gap) -> Iterator[str]:
         suspects = [hint.peer or hint.peer_name or "" for hint in gap.hints if hint.kind == "peer-suspected"]
         if any(suspects):
-            yield f"Gossip suspected that {join_with_and([*filter(None, suspects)])} had failed."
+            yield f"The gossip protocol suspected that {join_with_and([*filter(None, suspects)])} had failed."
         if gap.down:
             yield f"{join_with_and(gap.down)} {'was' if len(gap.down) == 1 else 'were'} down."
         if gap.failed_elections and self._incident.is_about_primaries:
             yield f"{plural(gap.failed_elections, 'failover')} failed."
         elif gap.failed_elections:
-            yield f"At least {plural(gap.failed_elections, 'election')} had no result."
+            yield f"At least {plural(gap.failed_elections, 'election')} failed."
         if gap.is_partial:
-            yield f"Only {join_with_and(gap.seen_by)} saw this; the others may have had a {self._words.leader}."
+            yield (
+                f"Only {join_with_and(gap.seen_by)} saw this; the other servers may still have had a "
+                f"{self._words.leader}."
+            )
 
     def clue(self, clue: Clue, times: int = 1) -> str:
         """A clause such as "n3 stalls for 4.20 s".  A clue that stands for several has the longest duration."""
-        template = _CLUES.get(clue.kind, "{host} logs a symptom")
+        template = _CLUES.get(clue.kind, "{host} logs a problem")
         peer, line = clue.peer or clue.peer_name, shorten(clue.line, QUOTE_MAX)
         names = {"host": clue.host, "peer": peer or "another server", "removed": peer or clue.host}
         names["primary"] = peer or "a primary"

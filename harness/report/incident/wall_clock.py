@@ -34,7 +34,7 @@ class WallClock(NamedTuple):
         zone = f"UTC{'-' if offset_s < 0 else '+'}{hours:02}:{minutes:02}" if offset_s else "UTC"
         is_assumed = not imported.zone and any(file.zone == "assumed" for file in imported.files)
         has_days = origin_ns // DAY_NS != (origin_ns + length_ns) // DAY_NS
-        return cls(origin_ns, "zone not stated" if is_assumed else zone, has_days)
+        return cls(origin_ns, "time zone unknown" if is_assumed else zone, has_days)
 
     @property
     def date(self) -> str:

@@ -71,7 +71,7 @@ class _Module:
                 names = [part for word in module[1].split(",") if (part := word.strip())]
                 for symbol in names:
                     if not _NAME.fullmatch(symbol):
-                        raise BundleError(f"{name}:{line}: cannot import `{symbol}`: write its name alone")
+                        raise BundleError(f"{name}:{line}: cannot import `{symbol}`: use a plain name, without `as`")
                     if symbol in imported:
                         raise BundleError(f"{name}:{line}: imports `{symbol}` twice")
                     imported.add(symbol)
@@ -83,7 +83,7 @@ class _Module:
             else:
                 raise BundleError(
                     f"{name}:{line}: cannot bundle `{match[0]}`: "
-                    "write import { a } from './module.js', or export const, function or class"
+                    "use `import { a } from './module.js'`, `export const`, `export function` or `export class`"
                 )
 
     def wrapped(self) -> str:
@@ -105,7 +105,7 @@ def _add_module(sources: Mapping[str, str], name: str, importers: tuple[str, ...
             raise BundleError(f"{name}:{line}: imports {target}, which does not exist")
         if target in path:
             cycle = " → ".join((*path[path.index(target) :], target))
-            raise BundleError(f"{name}:{line}: imports in a cycle: {cycle}. Move what they share to its own module")
+            raise BundleError(f"{name}:{line}: circular import: {cycle}. Move the shared code to a separate module")
         if target not in modules:
             _add_module(sources, target, path, modules)
         for symbol in names:

@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.report.outputs.junit import run_junit, verdict_junit
 from onethrone.harness.report.outputs.markdown import run_summary, verdict_summary
 
-UNFINISHED = "Onethrone did not finish: it was killed, or it is still running."
+UNFINISHED = "Onethrone did not finish: it was killed or is still running."
 
 
 class CiFiles(NamedTuple):
@@ -58,11 +58,11 @@ class CiFiles(NamedTuple):
 def _write(path: Path, mode: str, content: bytes) -> None:
     try:
         if path.exists() and not path.is_file():  # a pipe may never open
-            raise OSError(errno.EINVAL, "it is not a regular file")
+            raise OSError(errno.EINVAL, "not a regular file")
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open(mode) as file:
             file.write(content)
     except OSError as error:
         raise UsageError(
-            f"it cannot be written: {error.strerror}", where=str(path), remedy="Choose another file."
+            f"cannot write this file: {error.strerror}", where=str(path), remedy="Choose a different path."
         ) from None

@@ -26,7 +26,7 @@ from onethrone.harness.report.outputs.markdown import status_of
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
 
-VERDICT_CASE = "the run is valid"
+VERDICT_CASE = "the run passes"
 VIOLATIONS_SHOWN = 10
 
 _NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -65,7 +65,7 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
 
 
 def _explanation(path: Path, verdict: Verdict) -> str:
-    with warn_on_error(f"{path}: the story cannot be told"):
+    with warn_on_error(f"{path}: cannot explain what happened"):
         if incident := incident_text.render(path, verdict):
             return f"\n{incident}"
         return f"\n{brief(path, verdict)}\n" if verdict.violations else ""
@@ -74,7 +74,7 @@ def _explanation(path: Path, verdict: Verdict) -> str:
 
 def _pointers(path: Path) -> list[str]:
     report = report_path(path)
-    return [f"report: {report}" if report.is_file() else "", f"again: {rerun_command(resolve(path))}"]
+    return [f"report: {report}" if report.is_file() else "", f"rerun: {rerun_command(resolve(path))}"]
 
 
 def _add_guarantee(case: ET.Element, result: Result) -> None:
@@ -86,7 +86,7 @@ def _add_guarantee(case: ET.Element, result: Result) -> None:
     elif result.status == "inconclusive":
         add_result(case, "error", reasons[0], "\n".join(reasons), "inconclusive")
     elif result.known_limits:  # as pytest writes an xfail
-        lines = [f"Known limit, at {v.time / 1e9:.3f} s: {v.message}" for v in result.known_limits[:VIOLATIONS_SHOWN]]
+        lines = [f"Known limit at {v.time / 1e9:.3f} s: {v.message}" for v in result.known_limits[:VIOLATIONS_SHOWN]]
         add_result(case, "skipped", lines[0], "\n".join(lines))
     elif result.status != "passed":
         message = ": ".join([status_of(result), *result.reasons[:1]])
@@ -96,7 +96,7 @@ def _add_guarantee(case: ET.Element, result: Result) -> None:
 def _add_fault_impact(case: ET.Element, impact: list[Violation]) -> None:
     if impact:
         lines = [f"At {one.time / 1e9:.3f} s: {one.message}" for one in impact[:VIOLATIONS_SHOWN]]
-        ET.SubElement(case, "system-out").text = clean("\n".join([f"Damage from {describe_causes(impact)}:", *lines]))
+        ET.SubElement(case, "system-out").text = clean("\n".join([f"Impact of {describe_causes(impact)}:", *lines]))
 
 
 # ---- elements --------------------------------------------------------------------------------------------------------

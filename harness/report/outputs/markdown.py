@@ -63,7 +63,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_members(view),
         *_limits(view),
         *_fault_impact(verdict),
-        "### Set-up",
+        "### Setup",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
         *_proof(path, verdict),
     ]
@@ -82,11 +82,11 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
         f"## {text(system or view['run']['name'])}{text(seed)}: {word}",
         text(truncate(failure, SUMMARY_MAX)),
         text(truncate(verdict.summary, SUMMARY_MAX)),
-        "\n".join(["| promise | result |", "|---|---|", *rows]),
+        "\n".join(["| guarantee | result |", "|---|---|", *rows]),
         *(_explanation(view["opening"]) if verdict.valid is False else ()),
         *_comparison(view),
         *_finding(view),
-        "### Not shown" if verdict.reasons else "",
+        "### What could not be verified" if verdict.reasons else "",
         "\n".join(f"- {text(truncate(reason, LINE_MAX))}" for reason in verdict.reasons[:PROOFS_MAX]),
         fenced([f"$ {rerun_command(resolve(path))}"], "console"),
     ]
@@ -100,11 +100,11 @@ def verdict_summary(headline: str, output: str) -> str:
 
 def status_of(result: Result) -> str:
     """A promise's status, for a reader who does not know that "reported" is a status."""
-    return "measured, not judged" if result.status == "reported" else result.status
+    return "measured, not enforced" if result.status == "reported" else result.status
 
 
 def _status(result: Result) -> str:
-    return f"**broken {plural(result.violation_count, 'time')}**" if result.status == "failed" else status_of(result)
+    return f"**violated {plural(result.violation_count, 'time')}**" if result.status == "failed" else status_of(result)
 
 
 def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[str]:
@@ -114,7 +114,7 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
         yield f"## {text(subject + impact[0])}"
         yield text(" ".join([*impact[1:], view["unharmed"]]))
     elif reason_groups := view["reason_groups"]:
-        yield f"## {text(f'{subject}Unknown: {reason_groups[0].title}')}"
+        yield f"## {text(f'{subject}INCONCLUSIVE: {reason_groups[0].title}')}"
         yield "\n".join(f"- {text(message)}" for group in reason_groups for message in group.messages)
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
@@ -139,11 +139,11 @@ def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]
     sentences = [*impact, view.headline, view.details, *view.flapping, view.unlogged]
     headline, details = sentences[0], sentences[1:]
     yield f"## {text(f'{view.system}: {headline}')}"
-    yield text(" ".join([*details, f"From logs of {view.span}."]))
+    yield text(" ".join([*details, f"The logs cover {view.span}."]))
     yield text(view.verdict_text)
     blocks = {
-        "Proof": incident_text.proof_lines(path, verdict, view),
-        "What else the servers logged": incident_text.symptom_lines(view, verdict),
+        "Evidence": incident_text.proof_lines(path, verdict, view),
+        "Other symptoms in the logs": incident_text.symptom_lines(view, verdict),
         "Files": incident_text.file_lines(view),
     }
     yield from _changes(view.changes, view.clock)
@@ -162,7 +162,7 @@ def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]
 
 
 def _changes(table: ChangeTable, clock: WallClock) -> Iterator[str]:
-    lines = ["| at | without a leader | why | next leader |", "|---|---|---|---|"]
+    lines = ["| time | without a leader | cause | next leader |", "|---|---|---|---|"]
     for row in table.rows:
         cells = [
             f"{clock.time(row.span[0])} {row.group}",
@@ -177,9 +177,15 @@ def _changes(table: ChangeTable, clock: WallClock) -> Iterator[str]:
 
 def _comparison(view: Mapping[str, Any]) -> Iterator[str]:
     if comparison := view["comparison"]:
-        yield from ("### The incident and this run", text(comparison.sentence))
+        yield from ("### Comparison with the incident", text(comparison.sentence))
         rows = (f"| {' | '.join(map(text, row))} |" for row in comparison.rows)
-        yield "\n".join(["| the incident | gap before it | this run | gap before it |", "|---|---|---|---|", *rows])
+        yield "\n".join(
+            [
+                "| leader in the incident | preceding outage | leader in this run | preceding outage |",
+                "|---|---|---|---|",
+                *rows,
+            ]
+        )
 
 
 def _contract(view: Mapping[str, Any]) -> Iterator[str]:
@@ -190,20 +196,23 @@ def _contract(view: Mapping[str, Any]) -> Iterator[str]:
             if lease.terms.probed
             else "it prints a line from the loop that does the leader's work"
         )
-        yield text(f"The test has {lease.setup}. A candidate acts when {seen}. No clock of a candidate is used.")
+        yield text(
+            f"Test setup: {lease.setup}. A candidate counts as working as leader when {seen}. "
+            "The check does not rely on the candidates' clocks."
+        )
 
 
 def _members(view: Mapping[str, Any]) -> Iterator[str]:
     if table := view.get("members"):
-        yield from ("### Changes of membership", text(table.lead))
+        yield from ("### Membership changes", text(table.lead))
         cells = ((timestamp(row.since), row.change, row.outcome, row.voters) for row in table.rows)
         rows = (f"| {' | '.join(map(text, row))} |" for row in cells)
-        yield "\n".join(["| at | change | outcome | voters after it |", "|---|---|---|---|", *rows])
+        yield "\n".join(["| time | change | outcome | resulting voters |", "|---|---|---|---|", *rows])
 
 
 def _limits(view: Mapping[str, Any]) -> Iterator[str]:
     if (lease := view.get("lease")) and lease.limits:
-        yield "### Overlaps that broke no promise"
+        yield "### Overlaps that no lease can prevent"
         yield "\n".join(
             f"- At {timestamp(row.limit.since)}: {text(row.explanation.why)}" for row in lease.limits[:PROOFS_MAX]
         )
@@ -212,7 +221,7 @@ def _limits(view: Mapping[str, Any]) -> Iterator[str]:
 
 def _fault_impact(verdict: Verdict) -> Iterator[str]:
     if verdict.fault_impact:
-        yield "### Damage that the faults did"
+        yield "### Impact of data faults"
         yield text(verdict.fault_impact_text)
         yield "\n".join(f"- At {timestamp(one.time)}: {text(one.message)}" for one in verdict.fault_impact[:PROOFS_MAX])
 
@@ -220,7 +229,7 @@ def _fault_impact(verdict: Verdict) -> Iterator[str]:
 def _finding(view: Mapping[str, Any]) -> Iterator[str]:
     if finding := view["finding"]:
         upstream = f" Upstream: {finding.url}" if finding.url else ""
-        yield f"{text(finding.sentence)} See `{finding.page}` in Onethrone.{upstream}"
+        yield f"{text(finding.sentence)} See `{finding.page}` in the Onethrone repository.{upstream}"
 
 
 def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
@@ -230,7 +239,7 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
         yield fenced([f"$ {rerun_command(resolve(path))}"], "console")
         return
     name = packed_run.name_of(path, verdict)
-    yield "Make this file with `onethrone pack` and attach it. It holds the faults, the settings and all logs."
+    yield "Create the archive below with `onethrone pack` and attach it. It contains the faults, settings and logs."
     yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
 
 
@@ -244,9 +253,9 @@ def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
 
 def _violations(cards: Sequence[ImpactCard]) -> Iterator[str]:
     if cards:
-        yield "### What broke"
+        yield "### Violations"
         yield "\n".join(
-            f"- **{text(card.impact)}** Promised: {text(card.statement)} "
+            f"- **{text(card.impact)}** Guarantee: {text(card.statement)} "
             f"At {timestamp(card.rows[0].violation.time)}: {text(card.rows[0].message)}."
             for card in cards
         )
@@ -263,13 +272,13 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
     if lease := view.get("lease"):
         hosts = lease.setup
         yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])
-        yield "Store", ", ".join(host["name"] for host in view["hosts"] if host["role"] != "candidate")
+        yield "Lock service", ", ".join(host["name"] for host in view["hosts"] if host["role"] != "candidate")
     yield "Run", ", ".join([hosts, *where, duration(run["end"]), *seed])
     fault_types = verdict.counts.get("faults_verified", {})
     yield "Faults", f"{faults['verified']} verified: {', '.join(fault_types)}" if fault_types else ""
     yield "Server errors", "; ".join(error.description for error in verdict.reported_errors[:PROOFS_MAX])
     yield "Started", "" if run["simulated"] else start_time(path)
-    yield "Judged by", f"Onethrone {version.full()}"
+    yield "Checked by", f"Onethrone {version.full()}"
 
 
 def _proof(path: Path, verdict: Verdict) -> Iterator[str]:
@@ -277,7 +286,7 @@ def _proof(path: Path, verdict: Verdict) -> Iterator[str]:
     indexes = {*ops[: PROOFS_MAX - 1], *ops[-1:]}  # the last one shows the harm
     if indexes:
         lines = (truncate(msgspec.json.encode(op).decode(), LINE_MAX) for op in read(path) if op.index in indexes)
-        yield f"<details><summary>The events that prove it</summary>\n\n{fenced(lines, 'json')}\n\n</details>"
+        yield f"<details><summary>Evidence from the history</summary>\n\n{fenced(lines, 'json')}\n\n</details>"
 
 
 # ---- Markdown --------------------------------------------------------------------------------------------------------

@@ -92,7 +92,7 @@ def _campaign_url(history: Path, report: Path) -> str:
 
 def report_run(folder: Path, verdict: Verdict, command: str = "", *, link_logs: bool = True) -> None:
     """Writes the report into a run's folder, or warns that it cannot.  `command` replaces the usual rerun command."""
-    with warn_on_error(f"{folder}: the report cannot be written"):
+    with warn_on_error(f"{folder}: cannot write the report"):
         again = command or usual_command(resolve(folder))
         write_report(folder, verdict, folder / "report.html", again, link_logs=link_logs)
 

@@ -1,9 +1,9 @@
 """The harness's own records in a candidate's log, in words (`harness.systems.lease.candidate_on_host` writes them).
 
 >>> in_words('onethrone> {"f": "act", "line": "ACT 17", "folded": 149, "since_ns": 100, "until_ns": 300}')
-'ACT 17   (after 149 more acts)'
+'ACT 17   (149 earlier ACT lines collapsed)'
 >>> in_words('onethrone> {"exited": 1}'), in_words("the session is lost")
-('(the process exits with 1)', 'the session is lost')
+('(process exited with status 1)', 'the session is lost')
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ def in_words(line: str) -> str:
         return line
     if record.f == "act":
         printed = record.line or "ACT" + ("" if record.token is None else f" {record.token}")
-        notes = [f"after {plural(record.folded, 'more act')}"] if record.folded else []
-        notes += ["the last for now"] if record.last else []
+        notes = [f"{plural(record.folded, 'earlier ACT line')} collapsed"] if record.folded else []
+        notes += ["last in this series"] if record.last else []
         return f"{printed}   ({'; '.join(notes)})" if notes else printed
     events = {
-        f"(the harness reads this as {record.f.upper()})": bool(record.f),
-        f"(the process starts, with pid {record.started})": record.started is not None,
-        f"(the process exits with {record.exited})": record.exited is not None,
-        f"(the probe exits with {record.probe}) {record.output}".strip(): record.probe is not None,
+        f"(Onethrone reads this as {record.f.upper()})": bool(record.f),
+        f"(process started with PID {record.started})": record.started is not None,
+        f"(process exited with status {record.exited})": record.exited is not None,
+        f"(probe exited with status {record.probe}) {record.output}".strip(): record.probe is not None,
     }
     return next((text for text, happened in events.items() if happened), line)

@@ -157,7 +157,7 @@ class ServerLogs:
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
             except OSError as error:
-                self.notes.append(visible(f"{host}/{name} cannot be read: {error.strerror}."))
+                self.notes.append(visible(f"Could not read {host}/{name}: {error.strerror}."))
         offsets = (known.true_offset(file) for file, known in evidence.items() if file.name != _EVENTS)
         usual_offset = next((offset for offset in offsets if offset is not None), None)
         for file, known in evidence.items():
@@ -171,8 +171,8 @@ class ServerLogs:
         is_on_hosts = os.path.exists(RunFolder(folder, folder).log)
         hosts = [host for host in timeline.transitions if all(file.host != host for file in self.files)]
         if hosts and is_on_hosts:
-            reason = "nothing was logged, or the log was not fetched from the host"
-            self.notes.append(visible(f"There is no log of {', '.join(hosts)}: {reason}."))
+            reason = "either nothing was logged, or the log was not downloaded from the host"
+            self.notes.append(visible(f"There is no log for {', '.join(hosts)}: {reason}."))
 
     def _names(self, folder: Path, host: str, followed: Iterable[tuple[str, str]]) -> list[str]:
         """The names of a server's logs, with its events last."""
@@ -185,7 +185,7 @@ class ServerLogs:
         names = [name for name, packed in logs.items() if not packed]
         names = sorted({*names, *known}, key=lambda name: (name not in known, len(name), name))[:FILES_MAX]
         if left_out := sorted(logs.keys() - names):
-            self.notes.append(visible(f"These logs of {host} were not read: {', '.join(left_out[:FILES_MAX])}."))
+            self.notes.append(visible(f"These log files from {host} were skipped: {', '.join(left_out[:FILES_MAX])}."))
         return sorted(names, key=lambda name: name == _EVENTS)
 
     def _has_lines_for_its_ops(self, host: str) -> bool:
@@ -266,4 +266,4 @@ def _shown(text: str, size: int) -> str:
     escaped = visible(text[: TEXT_LENGTH_MAX + 1]).replace("\n", "\\n")
     if len(escaped) <= TEXT_LENGTH_MAX:
         return escaped
-    return f"{escaped[:TEXT_LENGTH_MAX]} ... ({thousands(size)} bytes in all)"
+    return f"{escaped[:TEXT_LENGTH_MAX]} ... ({thousands(size)} bytes in total)"

@@ -82,12 +82,12 @@ export const drawSpans = (top) => {
     ctx.strokeStyle = color;
     ctx.lineWidth = 1.2;
     ctx.strokeRect(x0 + 0.6, y + 0.6, x1 - x0 - 1.2, SPAN - 4.2);
-    const text = v.isLimit ? 'limit: overlap' : `✕ ${v.condition || v.guarantee}`;
+    const text = v.isLimit ? 'unavoidable overlap' : `✕ ${v.condition || v.guarantee}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
     // With a lease, the row of who acts has the lengths: an overlap's bar also spans its silences.
     const length = run.lease ? '' : ` for ${duration(v.b - v.a)}`;
-    drawLabel([text + length, text, v.isLimit ? 'limit' : '✕'], x0 + 6, y1, room, color, true);
+    drawLabel([text + length, text, v.isLimit ? 'overlap' : '✕'], x0 + 6, y1, room, color, true);
   }
 };
 

@@ -59,7 +59,8 @@ const memberCard = (lane, member) =>
   card(`${lane.host.name}: ${describeMember(member)}`, [...spanRows(member.a, member.b), ['change', member.why]]);
 const workingCard = (r) => {
   const reportCount = String(run.lease.reportCounts[run.leaderships.indexOf(r)]);
-  return card(`${run.hosts[r.h].name} acts${epochOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', reportCount]]);
+  const title = `${run.hosts[r.h].name} works as leader${epochOf(r.e, ' with ')}`;
+  return card(title, [...spanRows(r.a, r.b), ['work reports', reportCount]]);
 };
 const candidateCard = (lane, k) => {
   const title = `${lane.host.name}: ${doingOf(roleOf(lane.s[k]))}${epochOf(lane.e[k], ' with ')}`;
@@ -81,7 +82,7 @@ const faultCard = (f) => {
     ['parameters', f.parameters],
     ['requested', timestamp(requested)],
     ['verified', started > requested ? `after ${duration(started - requested)}` : 'never'],
-    ['undo requested', timestamp(undoRequested)],
+    ['heal requested', timestamp(undoRequested)],
     ['ended', timestamp(ended)],
     ['hosts', hostNames(f.hosts)],
   ]);
@@ -101,7 +102,7 @@ const stateCard = (lane, k, whole) => {
       ['at', timestamp(lane.t[k], 1)],
       [words.epoch, orDash(lane.e[k])],
     ];
-    return card(title, rows, 'The page is still reading the rest of its data.');
+    return card(title, rows, 'The details are still loading.');
   }
   const error = lane.d[k] ? ` ± ${duration(lane.d[k])}` : '';
   const rows = [
@@ -133,11 +134,11 @@ const serviceCard = (lane, k) => {
 
 /* The card of a hit of pointer.js. `whole`: do not shorten it. */
 const cardOf = (hit, whole) => {
-  if (hit.limit) return card('A limit of every lease', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
+  if (hit.limit) return card('Unavoidable overlap', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
   if (hit.violation) {
     const { n, guarantee, t, a, b, message } = hit.violation;
     const hasDeadline = !run.lease || guarantee === 'failover';
-    const deadline = ['time bound', hasDeadline ? `${duration(t - a)}, until ${timestamp(t)}` : ''];
+    const deadline = ['deadline', hasDeadline ? `${duration(t - a)}, until ${timestamp(t)}` : ''];
     const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), deadline];
     return card(`Violation ${n}: ${guarantee}`, rows, message);
   }
@@ -170,8 +171,8 @@ export const showTip = (hit, x, y) => {
 };
 
 const targetOf = ({ fault, violation }) => {
-  if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'its row in the table'];
-  return violation ? [`violation-${violation.n}`, 'its details'] : null;
+  if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'show in the fault table'];
+  return violation ? [`violation-${violation.n}`, 'show details'] : null;
 };
 const opOf = ({ lane, k, fault }) => {
   if (k !== undefined) return run.rest ? lane.i[k] : null;

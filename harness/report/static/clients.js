@@ -30,7 +30,7 @@ const SERIES = [
   { name: 'read ok', color: 'looking', shape: dot },
   { name: 'unknown', color: 'fault', shape: box },
   { name: 'failed', color: 'bad', shape: cross },
-  { name: 'yours ok', color: 'link', shape: dot }, // only in a run with operations of the user's
+  { name: 'custom ok', color: 'link', shape: dot }, // only in a run with operations of the user's
 ];
 const MARK = 2.5;
 const RATE = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 });

@@ -50,7 +50,7 @@ export const describeState = (lane, t, cluster) => {
   const faults = member && member.status !== 'voter' ? [describeMember(member)] : [];
   for (const [kind, text] of [
     ['paused', 'paused'],
-    ['program', 'one program stopped'],
+    ['program', 'one process stopped'],
     ['clock', 'clock skewed'],
     ['disk', 'disk stuck'],
     ['cpu', 'CPU throttled'],
@@ -62,7 +62,7 @@ export const describeState = (lane, t, cluster) => {
   if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
   if (isDown(lane, t, cluster)) return isOutside(lane, t) ? faults : ['down', ...faults];
   if (isService(lane)) return ['running', ...faults];
-  if (isOnlyStore(lane)) return [state.established ? 'store, serving' : 'store, starting', ...faults];
+  if (isOnlyStore(lane)) return [`lock service, ${state.established ? 'serving' : 'starting'}`, ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
   const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;
   return [describeRole(state) + (isJoining ? ` in ${PHASES[state.phase]}` : ''), ...faults];
@@ -78,7 +78,7 @@ export const describeLinks = (lane, cluster) => {
     if (drops) cut.push(other.host.name + possibly(drops));
     else if (cluster.has('degraded', lane.index, other.index)) poor.push(other.host.name);
   }
-  return [cut.length && `cut off from ${cut.join(', ')}`, poor.length && `degraded link from ${poor.join(', ')}`]
+  return [cut.length && `isolated from ${cut.join(', ')}`, poor.length && `degraded link from ${poor.join(', ')}`]
     .filter(Boolean)
     .join('; ');
 };

@@ -104,7 +104,7 @@ const instantsOf = (v) => {
   if (v.a === null) return [{ v, t: v.t, text: `✕ ${v.n} ${v.guarantee}` }];
   return [
     { v, t: v.a, text: `✕ ${v.n} ${v.condition || v.guarantee} from here on` },
-    { v, t: v.t, text: `✕ ${v.n} ${v.guarantee}: the time bound runs out` },
+    { v, t: v.t, text: `✕ ${v.n} ${v.guarantee}: deadline passes` },
     { v, t: v.b, text: `✕ ${v.n} until here, ${duration(v.b - v.a)}` },
   ];
 };

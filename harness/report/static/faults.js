@@ -99,5 +99,5 @@ const drawRow = (faults, y) => {
 export const drawFaults = () => {
   rows.forEach((faults, row) => drawRow(faults, top + row * ROW));
   if (!rows.length || used.has('fault') || used.has('blamed')) return;
-  drawLabel(['none in this window'], size.gutter + PADDING, top + STRIP / 2, size.width, colors.dim);
+  drawLabel(['none in this time range'], size.gutter + PADDING, top + STRIP / 2, size.width, colors.dim);
 };

@@ -120,7 +120,7 @@ const offer = () => {
   const rows = matches.slice(0, MATCHES_MAX).map(rowOf);
   const more = matches.length - MATCHES_MAX;
   const atLeast = matches.length === SEARCHED_MAX ? 'at least ' : '';
-  if (!matches.length) rows.push(element('li', 'Nothing found', 'dim'));
+  if (!matches.length) rows.push(element('li', 'No matches', 'dim'));
   else if (more > 0) rows.push(element('li', `${atLeast}${more} more; press Enter for the next one`, 'dim'));
   list.replaceChildren(...rows);
 };

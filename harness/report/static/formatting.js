@@ -38,5 +38,5 @@ export const duration = (us) => {
 
 export const zxid = (high, low) => (high < 0 ? '–' : `0x${high.toString(16)}${low.toString(16).padStart(8, '0')}`);
 export const orDash = (number) => (number < 0 ? '–' : String(number));
-export const lookUp = (table, index) => (index < 0 ? 'not in this page; see the history' : table[index]);
+export const lookUp = (table, index) => (index < 0 ? 'omitted; see history.jsonl' : table[index]);
 export const plural = (n, one, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;

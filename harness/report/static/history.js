@@ -26,7 +26,7 @@ export const showOp = (index) => {
   const first = Math.max(0, nearest - LINES_AROUND);
   for (let n = first; n < Math.min(indexes.length, nearest + LINES_AROUND + 1); n++) {
     const missing = n > first ? indexes[n] - indexes[n - 1] - 1 : 0;
-    if (missing) rows.push(element('li', `⋯ ${plural(missing, 'line')} only in history.jsonl`, 'gap'));
+    if (missing) rows.push(element('li', `⋯ ${plural(missing, 'line')} omitted; see history.jsonl`, 'gap'));
     rows.push(lineRow(n, index));
   }
   byId('lines').replaceChildren(...rows);
@@ -34,7 +34,7 @@ export const showOp = (index) => {
   byId('viewer-status').textContent =
     indexes[nearest] === index
       ? `Op ${index} is line ${index + 1} of history.jsonl.`
-      : `Op ${index} (line ${index + 1}) is not in this page; these are the nearest lines.`;
+      : `Op ${index} (line ${index + 1}) is not included in this page. These are the nearest lines.`;
 };
 const moveLines = (by) => {
   if (lineAt < 0) return;

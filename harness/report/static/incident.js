@@ -15,16 +15,18 @@ export const whyUnknown = (lane, t) => {
   if (!run.incident) return '';
   const end = run.incident.logEnds[lane.index];
   if (end === null) return 'no log';
-  if (t < run.incident.shown[0] || t > run.incident.shown[1] + 1) return 'not in this page';
-  return t > end ? 'its log has ended' : lastAtMost(lane.t, t) < 0 ? 'its log does not say' : '';
+  if (t < run.incident.shown[0] || t > run.incident.shown[1] + 1) return 'omitted from this page';
+  return t > end ? 'log has ended' : lastAtMost(lane.t, t) < 0 ? 'state not logged' : '';
 };
 
 export const describeLeader = (t) => {
   const names = run.leaderships.filter(({ a, b }) => a <= t && t <= b).map(({ h }) => run.hosts[h].name);
   names.push(...run.primaries.filter(([a, b]) => a <= t && t < b).map(([, , name]) => name));
-  if (names.length) return `By the logs, ${names.join(' and ')} ${names.length > 1 ? 'lead' : 'leads'}.`;
+  const { leader } = run.words;
+  if (names.length > 1) return `According to the logs, ${names.join(' and ')} each claim to be the ${leader}.`;
+  if (names.length) return `According to the logs, ${names[0]} is the ${leader}.`;
   const isGap = run.outages.some(([a, b]) => a <= t && t <= b);
-  return isGap ? `By the logs, there is no ${run.words.leader}.` : 'The logs do not say who leads.';
+  return isGap ? `According to the logs, there is no ${leader}.` : `The logs do not show who the ${leader} is.`;
 };
 
 const cover = (lane, from, until, style, text) => {
@@ -64,7 +66,7 @@ export const drawUnknown = (lane) => {
     if (cover(lane, b, next < lane.n ? lane.t[next] : run.end, colors.stripes, '')) used.add('impaired');
   }
   const end = run.incident.logEnds[lane.index];
-  cover(lane, 0, run.incident.shown[0], colors.sheet, 'not in this page');
-  cover(lane, run.incident.shown[1], run.end, colors.sheet, 'not in this page');
-  cover(lane, end ?? 0, run.end, colors.sheet, end === null ? 'no log' : 'its log has ended');
+  cover(lane, 0, run.incident.shown[0], colors.sheet, 'omitted from this page');
+  cover(lane, run.incident.shown[1], run.end, colors.sheet, 'omitted from this page');
+  cover(lane, end ?? 0, run.end, colors.sheet, end === null ? 'no log' : 'log has ended');
 };

@@ -123,21 +123,21 @@ const drawTable = (t, cluster) => {
 };
 const describeLease = (t, cluster) => {
   const isUnavailable = cluster.known && !cluster.majority && run.lanes.some(isStore);
-  return describeActing(t) + (isUnavailable ? ' The store is unavailable.' : '');
+  return describeActing(t) + (isUnavailable ? ' The lock service is unavailable.' : '');
 };
 const describeMajority = (t, cluster) => {
-  if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
+  if (!cluster.known) return 'This page omits the faults at this time. See history.jsonl.';
   const hasCoordinators = run.hosts.some(({ role }) => role === 'coordinator');
   const lack = hasCoordinators
-    ? 'No healthy, eligible server has enough deciders'
+    ? 'No healthy, eligible server can reach enough coordinators'
     : 'No majority is known to be healthy and connected';
   if (!cluster.majority) return `${lack}, so no ${run.words.leader} is required.`;
   const isSound = (lane) => !isDown(lane, t, cluster) && !describeLinks(lane, cluster);
   const isWhole = run.lanes.every((lane) =>
     isService(lane) ? isSound(lane) : isInMajority(lane, cluster) || isOutside(lane, t),
   );
-  if (isWhole) return `All ${run.roster ? 'members are up and connected' : 'servers are up, and no link is cut'}.`;
-  const healthy = hasCoordinators ? 'Healthy, and in reach of the deciders' : 'A majority is up and connected';
+  if (isWhole) return `All ${run.roster ? 'members' : 'servers'} are up and connected.`;
+  const healthy = hasCoordinators ? 'Healthy and connected to the coordinators' : 'A majority is up and connected';
   return `${healthy}: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
@@ -147,7 +147,8 @@ const describeOldLeader = (t, cluster) => {
   const epochs = leaders.map((lane) => stateOf(lane, t).epoch);
   const old = leaders.filter((_, n) => epochs[n] >= 0 && epochs[n] < Math.max(...epochs));
   const names = old.map((lane) => lane.host.name).join(' and ');
-  return names && ` ${names} still ${old.length > 1 ? 'lead' : 'leads'} in an earlier ${run.words.epoch}.`;
+  const verb = old.length > 1 ? 'claim' : 'claims';
+  return names && ` ${names} still ${verb} to be ${run.words.leader} in an earlier ${run.words.epoch}.`;
 };
 
 /* Calls `listener` with the time whenever the instant changes, be it under the pointer or pinned. */

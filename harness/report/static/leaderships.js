@@ -40,7 +40,7 @@ const drawOutages = (inView, top, extent) => {
   for (const [a, b, stated] of fillOutages(top, BAR, extent)) {
     const [from, until] = [Math.max(a, view.from), Math.min(b, view.until)];
     const [start, end] = widestGap(inView, from, until).map(xOf);
-    const length = (stated ?? duration(b - a)) + (end - start < xOf(until) - xOf(from) - THIN ? ' in all' : '');
+    const length = (stated ?? duration(b - a)) + (end - start < xOf(until) - xOf(from) - THIN ? ' in total' : '');
     const labels = [`${run.wording.nobody} for ${length}`, length];
     drawLabel(labels, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
@@ -84,7 +84,7 @@ const drawName = (r, x0, x1, top) => {
   const isUpper = xOf(r.rivaled) < Math.min(end, x + LABEL);
   const y = top + (isLower ? 1.5 * HALF : isUpper ? HALF / 2 : HALF) + 0.5;
   const others = (r.shared || []).filter((h) => h !== r.h).map((h) => run.hosts[h].name);
-  const shared = others.length ? [`${titleOf(r)}, which ${others.join(' and ')} won too`] : [];
+  const shared = others.length ? [`${titleOf(r)}, also won by ${others.join(' and ')}`] : [];
   drawLabel([...shared, titleOf(r), run.hosts[r.h].name], x + 5, y, end - x - 8, colors.sheet, true);
 };
 

@@ -20,7 +20,7 @@ export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane) && !is
 export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
 
 /* What a candidate does in a role. */
-export const doingOf = (role) => ({ [DOWN]: 'down', [PAUSED]: 'paused', [LEADING]: 'acting' })[role] ?? 'waiting';
+export const doingOf = (role) => ({ [DOWN]: 'down', [PAUSED]: 'paused', [LEADING]: 'leader' })[role] ?? 'waiting';
 
 const namesOf = (hosts) => hosts.map((h) => run.hosts[h].name).join(' and ');
 
@@ -28,7 +28,8 @@ const namesOf = (hosts) => hosts.map((h) => run.hosts[h].name).join(' and ');
 export const describeActing = (t) => {
   const isWorking = (h) => run.leaderships.some((r) => r.h === h && r.a <= t && t <= r.b);
   const hosts = [...run.hosts.keys()].filter(isWorking);
-  return hosts.length ? `${namesOf(hosts)} ${hosts.length > 1 ? 'act' : 'acts'}.` : 'Nobody acts.';
+  if (!hosts.length) return 'No candidate is working as leader.';
+  return `${namesOf(hosts)} ${hosts.length > 1 ? 'are' : 'is'} working as leader.`;
 };
 
 const drawPart = (a, b, y, color, texts) => {
@@ -44,13 +45,13 @@ const drawPart = (a, b, y, color, texts) => {
 export const drawOverlaps = (top) => {
   for (const { spans, hosts, stale, isLimit } of run.lease?.overlaps ?? []) {
     const color = isLimit ? colors.limit : colors.bad;
-    const both = `${namesOf(hosts)} both act`;
+    const both = `${namesOf(hosts)} are both leader`;
     const marked = stale === null ? hosts : [stale];
-    const doing = stale === null ? 'acting' : 'still acting';
+    const doing = stale === null ? 'leader' : 'still leader';
     for (const [a, b] of spans) {
       if (xOf(b) < size.gutter - WIDTH_MIN || xOf(a) > size.width) continue;
       const length = duration(b - a);
-      drawPart(a, b, top, color, [`${both} for ${length}`, `both for ${length}`, length]);
+      drawPart(a, b, top, color, [`${both} for ${length}`, `2 leaders for ${length}`, length]);
       for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
         const until = r.b - b < LAST_WORK_REPORT ? r.b : b;
         const texts = [doing + epochOf(r.e), doing];

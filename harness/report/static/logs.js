@@ -39,7 +39,7 @@ const highlighted = (text) => {
   return code;
 };
 const textOf = (line) => {
-  if (line.missing) return `⋯ ${counted(line.missing)} only in ${line.file.path}`;
+  if (line.missing) return `⋯ ${counted(line.missing)} omitted; see ${line.file.path}`;
   return state.pattern && !state.pattern.test(line.message) ? line.text : line.message;
 };
 const rowElement = (position) => {
@@ -77,7 +77,7 @@ const draw = () => {
   const now = Object.assign(element('div'), { id: 'log-now' });
   now.style.top = `${cursor}px`;
   const rows = Array.from({ length: count }, (_, k) => rowElement(first + k));
-  holder.replaceChildren(...rows, count ? now : element('p', 'No line matches these filters.'));
+  holder.replaceChildren(...rows, count ? now : element('p', 'No lines match these filters.'));
   performance.measure('draw-logs', { start: started, end: performance.now() });
 };
 let isScheduled = false;
@@ -127,9 +127,10 @@ const showDetail = (line, number) => {
   const heading = element('p', undefined, 'dim');
   const last = line.number + line.missing - 1;
   if (!line.missing) heading.append(`Line ${number} of `, link, `, at ${timeOf(line)}.`);
-  else if (number) heading.append(`Line ${number} of `, link, ' is not in this page.');
-  else heading.append(`Lines ${line.number} to ${last} of `, link, ' are not in this page.');
-  if (line.op >= 0) heading.append(' It became ', opLink(line.op), line.isProof ? ', which proves a violation.' : '.');
+  else if (number) heading.append(`Line ${number} of `, link, ' is not included in this page.');
+  else heading.append(`Lines ${line.number} to ${last} of `, link, ' are not included in this page.');
+  const ending = line.isProof ? ', which is evidence of a violation.' : '.';
+  if (line.op >= 0) heading.append(' Recorded as ', opLink(line.op), ending);
   byId('log-detail').replaceChildren(heading, highlighted(line.text));
   byId('log-detail').hidden = false;
 };

@@ -13,7 +13,7 @@ export const rosterHeight = () => (run.roster ? STRIP + 1 : 0);
 /* A lane's status at `t`; undefined in a run without a roster. */
 export const memberAt = (lane, t) => run.roster?.[lane.index].findLast(({ a }) => a <= t);
 export const isOutside = (lane, t) => ['spare', 'removed'].includes(memberAt(lane, t)?.status);
-export const describeMember = ({ status, isUndecided }) => (isUndecided ? `${status} (undecided)` : status);
+export const describeMember = ({ status, isUndecided }) => (isUndecided ? `${status} (pending)` : status);
 
 export const drawRoster = (lane, y) => {
   for (const member of run.roster?.[lane.index] ?? []) {

@@ -90,7 +90,7 @@ const laneOf = (columns, index) => {
 /* Before the first start and after the last stop, the time is the harness's and not the system's. */
 const readPhases = () => {
   const [since, until] = run.observed;
-  const ours = (name, t) => ({ name, t, details: 'time of the harness, which is not judged', isOurs: true });
+  const ours = (name, t) => ({ name, t, details: "Onethrone's own work; not checked", isOurs: true });
   const phases = run.phases.filter(({ t }) => t < until).map((phase) => ({ ...phase, t: Math.max(phase.t, since) }));
   if (!phases.length || phases[0].t > since) phases.unshift({ name: 'start', t: since, details: '' });
   run.phases = [ours('setup', 0), ...phases, ours('shutdown', until)];
@@ -100,7 +100,7 @@ const readPhases = () => {
 const readLeaderships = ({ e, h, a, b }) => {
   const { epoch: name, leader } = run.words;
   run.wording = run.lease
-    ? { epoch: 'token', row: 'who acts', nobody: 'nobody', gap: 'Nobody acts', number: (n) => run.lease.tokens[n] }
+    ? { epoch: 'token', row: 'leader', nobody: 'no leader', gap: 'No leader', number: (n) => run.lease.tokens[n] }
     : { epoch: name, row: leader, nobody: `no ${leader}`, gap: `No ${leader}`, number: (n) => (n < 0 ? '' : `${n}`) };
   const leaderships = (run.leaderships = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
   const holders = new Map(); // of an epoch, the server; or a set of them, as soon as there is another

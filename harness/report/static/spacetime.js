@@ -42,8 +42,8 @@ export const drawSpaceTime = () => {
   const summary = `${plural(drawn.shown, 'message')} from ${timestamp(from)} to ${timestamp(drawn.last)}`;
   const lost = drawn.lost ? `; ${drawn.lost} never arrived` : '';
   const leftOut = drawn.leftOut ? ` ${drawn.leftOut} more, up to ${timestamp(until)}, are not shown.` : '';
-  const routine = withRoutine.checked ? '' : ' Pings and writes that arrived are not shown.';
-  const how = 'Time runs down the page, not to scale. Point at an arrow to read the message.';
+  const routine = withRoutine.checked ? '' : ' Delivered pings and writes are hidden.';
+  const how = 'Time runs down the page, not to scale. Hover over an arrow to read the message.';
   box.setAttribute('aria-label', `Space-time diagram of ${summary}`);
   byId('st-status').textContent = `${summary}${lost}.${leftOut}${routine} ${how}`;
 };

@@ -71,13 +71,13 @@ const drawGutter = () => {
   ctx.fillRect(0, 0, size.gutter, size.height);
   ctx.fillStyle = colors.line;
   ctx.fillRect(size.gutter - 1, AXIS, 1, size.height);
-  if (explanationTop() !== null) drawName('story', explanationTop() + 9, colors.dim, 11);
+  if (explanationTop() !== null) drawName('events', explanationTop() + 9, colors.dim, 11);
   if (notesTop() !== null) drawName('notes', notesTop() + 8, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
   drawName(run.wording.row, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
     const { name, role, system } = lane.host;
-    const remark = isStore(lane) ? 'store' : ['participant', 'spare'].includes(role) ? system : role;
+    const remark = isStore(lane) ? 'lock service' : ['participant', 'spare'].includes(role) ? system : role;
     drawName(name, lane.y + (remark ? 6 : BAR / 2), colors.ink, 13, true);
     if (remark) drawName(remark, lane.y + 20, colors.dim, 10);
     if (!selection.chosen || selection.chosen.lane !== lane) continue;

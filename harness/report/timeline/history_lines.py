@@ -18,7 +18,7 @@ CONTEXT_OPS = 12
 """Number of ops that are included before and after each proof."""
 LINE_MAX = 6_000
 """Maximum length of a line."""
-CUT_SHORT = " ... (the rest is in the history)"
+CUT_SHORT = " ... (truncated; see history.jsonl)"
 PROOF_BYTES_MAX = 800_000
 IMPORTANT_BYTES_MAX = 300_000
 REQUEST_BYTES_MAX = 200_000

@@ -30,7 +30,7 @@ UNDELIVERED_MAX = 20
 ROUTINE = ("PING", "PROPOSAL", "ACK", "COMMIT", "INFORM", "REQUEST", "SYNC", "REVALIDATE")
 """The kinds of message that servers send while nothing is wrong."""
 NO_JOURNALS = (
-    "This run has no record of messages. Only Onethrone's own server records them, in a journal in the run's folder."
+    "No messages were recorded in this run. Only the built-in server records them, in a journal in the run's folder."
 )
 _CONTENT_BYTES_MAX = 800_000
 
@@ -62,8 +62,8 @@ def read_messages(folder: Path | None, hosts: list[str], violations: list[Span])
     chosen = _choose(traffic, violations)
     if len(chosen) < len(traffic):
         notes.append(
-            f"Messages: this page has {len(chosen)} of {len(traffic)}; those within 3 s of a violation come "
-            "first, then those of elections."
+            f"Messages: this page includes {len(chosen)} of {len(traffic)}. Messages within 3 s of a violation "
+            "have priority, followed by election messages."
         )
     return Messages(columns(traffic, hosts, chosen), notes, traffic)
 
@@ -85,7 +85,7 @@ def undelivered(traffic: Exchange, span: Span, servers: Collection[str] = ()) ->
     lost = sum(map(len, rows.values()))
     for refusal in traffic.refusals:
         if since <= refusal.at_ns <= until and hosts & {refusal.sender, refusal.receiver}:
-            kind = f"connection to its {refusal.port} port: {refusal.reason}"
+            kind = f"connection to the {refusal.port} port: {refusal.reason}"
             rows.setdefault((False, kind, refusal.sender, refusal.receiver), []).append(refusal.at_ns)
     order = sorted(rows.items(), key=lambda row: (row[0][0], -len(row[1]), row[0]))
     return {
@@ -156,5 +156,5 @@ def columns(traffic: Exchange, hosts: list[str], chosen: list[int]) -> dict[str,
         "o": column(lanes[row[3]] for row in rows),
         "k": column(indexes[row[4]] for row in rows),
         "contents": contents,
-        "why": "" if rows else "The journals have no message between two servers.",
+        "why": "" if rows else "The journals contain no messages between servers.",
     }

@@ -34,8 +34,11 @@ NEAR_MISSES = 3
 
 _NEAR_MISS = re.compile(r"(?<![\w-])ACT(?![a-zA-Z-])|^\W*(?i:act|acting)\W*\d*\W*$")
 _LOGS = "No fault was injected. The logs are in {}."
-_OR_PROGRAMS = ", or name it under [programs] in a system file."
-_CONTRACT = "A candidate must print the line ACT, or ACT and a fencing token, several times a second while it leads."
+_OR_PROGRAMS = ", or list it under [programs] in a system file."
+_CONTRACT = (
+    "While it is the leader, a candidate must print the line ACT (optionally followed by a fencing token) several "
+    "times a second."
+)
 
 
 class NoWorkReported(UsageError):
@@ -48,7 +51,7 @@ class NoWorkReported(UsageError):
         self.headline = headline
         last = list(dict.fromkeys(reversed(output)))[:QUOTED_LINES]  # each life of a process repeats them
         self.quotes = tuple(printable(line) for line in reversed(last))
-        heading = f"The end of the output of {host}:" if output else host and "The candidates printed nothing."
+        heading = f"Last lines of output from {host}:" if output else host and "The candidates printed nothing."
         super().__init__(
             joined("\n", [headline, heading, *(f"  | {line}" for line in self.quotes)]), where=where, remedy=remedy
         )
@@ -102,15 +105,23 @@ def _resembles_act_line(line: str) -> bool:
 def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: str) -> NoWorkReported:
     host = max(output, key=lambda name: bool(output[name]))
     end = monitor.processes.last_stop(host)
-    how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "by a signal"
+    how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "because of a signal"
     remedy: Text = "A candidate must keep running in the foreground, also while it waits for the lease."
     if end.get("code") in programs.UNRUNNABLE_CODES:
-        problem = f"the candidate's command cannot be run: it ends {how}"
-        remedy = Message(f"{programs.HIDDEN}\n  Send what it needs with ", Option("upload"), _OR_PROGRAMS)
+        problem = f"cannot run the candidate's command: it exited {how}"
+        remedy = Message(
+            f"{programs.HIDDEN}\n  Copy what the command needs to the hosts with ", Option("upload"), _OR_PROGRAMS
+        )
     else:
-        problem = f"no candidate acted: each one ended {EXITS_MAX} times, {host} {how}"
+        problem = f"no candidate worked as leader: each candidate exited {EXITS_MAX} times, {host} {how}"
         if any(re.search("No module named|Cannot find (module|package)", line) for line in output[host]):
-            remedy = Message("Send what it lacks with ", Option("pypi"), " or ", Option("upload"), _OR_PROGRAMS)
+            remedy = Message(
+                "Install the missing dependency on the hosts with ",
+                Option("pypi"),
+                " or ",
+                Option("upload"),
+                _OR_PROGRAMS,
+            )
     return _error(problem, host, output[host], remedy, logs)
 
 
@@ -119,21 +130,31 @@ def _silence(
 ) -> NoWorkReported:
     if profile.candidate_traits.prints_act_lines and (host := next(iter(_near_misses(output)), "")):
         remedy = (
-            f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
+            f"{_CONTRACT}\n  The line must contain nothing else. To use a different line, set `act` under [patterns] "
+            "in a system file."
         )
         lines = list(filter(_resembles_act_line, output[host]))[-NEAR_MISSES:]
-        return _error(f"no candidate acted: {host} prints lines that only resemble ACT", host, lines, remedy, logs)
+        return _error(
+            f"no candidate reported working as leader: {host} prints lines that resemble ACT, but do not match it",
+            host,
+            lines,
+            remedy,
+            logs,
+        )
     host = max(output, key=lambda name: len(output[name]))
-    problem = f"no candidate acted within {timeout_s:g} s"
+    problem = f"no candidate reported working as leader within {timeout_s:g} s"
     if profile.lease and profile.lease.probed:
-        remedy = "The probe must exit with 0 on the host that acts."
+        remedy = "The probe must exit with code 0 on the host that is working as leader."
     elif unread := {name: why for name, why in log_problems.items() if name in output}:
         problem += "".join(f"; on {line}" for line in by_hosts(unread).splitlines())
         return _error(problem, host if output[host] else "", output[host], LOG_FILES_REMEDY, logs)
     elif profile.candidate_traits.prints_act_lines:
-        remedy = f"{_CONTRACT}\n  It must flush each line. It finds the store's address in ONETHRONE_STORE."
+        remedy = (
+            f"{_CONTRACT}\n  It must flush each line. The lock service's address is in the environment variable "
+            "ONETHRONE_STORE."
+        )
     else:
-        remedy = "[patterns] act must match a line that the leader prints again and again."
+        remedy = "`act` under [patterns] must match a line that the leader prints repeatedly."
     return _error(problem, host, output[host], joined(" ", [remedy, more_time(timeout_s)]), logs)
 
 

@@ -95,19 +95,19 @@ class LeaseRules:
         if not (untried := lease_generator.untried(generated, generated.servers - len(self._profile.candidates))):
             return ""
         return (
-            f"this run leaves out the {join_with_and(untried)}; "
-            "to try all, raise --time-limit, and check that --faults, --never and --max-down allow them"
+            f"this run does not include the {join_with_and(untried)}; for full coverage, raise --time-limit, and "
+            "check that --faults, --never and --max-down allow these faults"
         )
 
     def describe_start(self) -> str:
-        return f"waiting until {self._lease.store} serves"
+        return f"waiting for {self._lease.store} to be ready"
 
     def describe_failed_start(self, problem: str) -> str:
-        return f"the store {self._lease.store} did not start: {problem}"
+        return f"the lock service {self._lease.store} did not start: {problem}"
 
     def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         deployment.start_candidates(deadline_s)
-        monitor.log("candidates are started; waiting for a first act")
+        monitor.log("started the candidates; waiting for one to work as leader")
         await_first_work(deployment, monitor, self._profile, str(logs))
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
@@ -116,7 +116,7 @@ class LeaseRules:
             return ""
         deployment.catch_up(CATCH_UP_S)
         is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).inconclusive)
-        return "the candidates seem to act together already" if is_unclear else ""
+        return "several candidates already seem to be working as leader at once" if is_unclear else ""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
         return RunWatch(LeaseFailoverWatch(monitor), recorder, run_op)

@@ -95,10 +95,12 @@ class ServerRules:
         """No fault is part of every storm.  But a wrong name needs a fault beside it."""
         if {fault.type for fault in generated.faults} != {DNS}:
             return ""
-        return f"{DNS} alone shows little, since open connections go on; add kill or partition to --faults"
+        return (
+            f"{DNS} faults alone test little, because open connections keep working; add kill or partition to --faults"
+        )
 
     def describe_start(self) -> str:
-        return "servers are started; waiting for a first leader"
+        return "started the servers; waiting for the first leader"
 
     def describe_failed_start(self, problem: str) -> str:
         return problem
@@ -138,8 +140,8 @@ def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
     for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
         if length_s < deadline_s:
             yield (
-                f"{phase} lasts {length_s:g} s, too short to prove a violation of the bound of {deadline_s:g} s; "
-                f"give it {needed_s:.0f} s, or leave the phases out of the schedule"
+                f"{phase} lasts only {length_s:g} s, too short to show a missed deadline of {deadline_s:g} s; extend "
+                f"it to {needed_s:.0f} s, or omit the phases from the schedule"
             )
 
 
@@ -154,7 +156,8 @@ def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
         if longest_s < detection_s:
             yield (
                 f"no fault lasts longer than {longest_s:g} s, but {profile.title or profile.name} needs "
-                f'{detection_s:g} s to notice one; make them longer, or hold them with until = "converged"'
+                f"{detection_s:g} s to detect a failure; make the faults longer, or keep them active with until = "
+                '"converged"'
             )
 
 
@@ -163,11 +166,11 @@ def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
     for fault in schedule.faults if ports else ():
         if FAULT_TYPES[fault.type].shaped and (port := fault.params.get("port")) and port not in ports:
             advice = (
-                "use the kind isolate-clients"
+                "use the fault type isolate-clients"
                 if port == profile.default_port
                 else f"they use {', '.join(map(str, ports))}"
             )
-            yield f"{fault.id} may hit nothing: the servers do not reach each other on port {port}; {advice}"
+            yield f"{fault.id} may have no effect: the servers do not talk to each other on port {port}; {advice}"
 
 
 def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
@@ -186,8 +189,8 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
             view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
     if not run.quorums().is_quorum(run.ensemble[host].sid for host in run.voters if host not in view.broken):
         yield (
-            f"the permanent faults ({', '.join(fault.id for fault in stopping)}) leave no majority, so majority "
-            "recovery tests nothing; give them a length with `for`"
+            f"the permanent faults ({', '.join(fault.id for fault in stopping)}) leave no majority, so the majority "
+            "recovery phase tests nothing; give them a duration with `for`"
         )
 
 
@@ -198,6 +201,6 @@ def _partial_partitions(schedule: Schedule) -> Iterator[str]:
         is_clean = fault_type.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_PARTITIONS
         if fault.for_s is None and fault_type.shaped and not is_clean and fault.targets != "observer":
             yield (
-                f"{fault.id} is permanent and lets some packets through, so no majority may count as healthy, and the "
-                "run may end unknown; give it a length with `for`"
+                f"{fault.id} is permanent and lets some packets through, so there may never be a healthy majority, "
+                "and the run may be inconclusive; give the fault a duration with `for`"
             )

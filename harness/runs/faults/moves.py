@@ -95,13 +95,15 @@ class Moves:
     def _obstacle(self, moving: Iterable[str]) -> str:
         """Why these hosts cannot move now; empty if they can."""
         if offline := [host for host, injector in self._injectors.items() if injector.offline or injector.lost]:
-            return f"{offline[0]} is frozen or lost, so its rules could not follow the move"
+            return (
+                f"{offline[0]} is frozen or unreachable, so its network rules could not be updated with the new address"
+            )
         named = self._named()
         for host in moving:
             if users := [other for other in self._homes if other != host and self._homes[host] in named[other]]:
-                return f"the command or the files of {users[0]} have the address of {host}, not its name"
+                return f"the command or config files of {users[0]} refer to {host} by address instead of by name"
             if re.search(address_pattern([self._homes[host]]), self._servers[host].identity):
-                return f"the id of {host} has its address"
+                return f"the server ID of {host} contains its address"
         return ""
 
     def _named(self) -> dict[str, set[str]]:

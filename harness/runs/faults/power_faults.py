@@ -91,7 +91,7 @@ class PowerFaults:
         assert self._power is not None
         holds = self._held.setdefault(host, (fault, action))
         if holds[0] != fault:
-            raise HostError(host, f"{holds[0]} holds the whole host")
+            raise HostError(host, f"the host is already frozen or powered off by {holds[0]}")
         if action == POWER_OFF:
             self._pause_and_drain(host, fault)
         self._injectors[host].offline = True
@@ -153,7 +153,7 @@ class PowerFaults:
             self._reboot(host, self._log_tails.pop(host, ""))  # once: by a second try the server may have written
             now = boot_id(self._remotes[host])
             if now == self._boot_ids[host]:
-                raise HostError(host, "its kernel lives on: it never lost its power")
+                raise HostError(host, "the host did not reboot, so it never lost power")
             verified = {"status": "running", "boot_id": now}
         del self._held[host]
         return verified

@@ -82,4 +82,4 @@ class RejoinChecks:
         do = "keep-data" if served_s else "repair"
         answer = self._send_all({host: {"do": do, "fault": fault}}, ANSWER_S)[host]
         if not answer.ok and do == "repair":
-            self._fail(host, f"its server's good data cannot be put back: {answer.error}")
+            self._fail(host, f"cannot restore the server's original data: {answer.error}")

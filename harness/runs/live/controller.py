@@ -40,7 +40,7 @@ from onethrone.harness.workloads.workers import Workload
 REQUESTS_END_S = 60.0
 """Seconds that the end of a run waits for the requests that are under way."""
 LAST_MESSAGE_S = 10.0
-ORPHANED = "interrupted, because the test's process has gone"
+ORPHANED = "interrupted, because the test process has exited"
 
 
 class _ForwardedProgress(Progress):
@@ -189,8 +189,8 @@ def _with_custom_code(plan: Plan, references: Message) -> Plan:
 def _refuse_schedule(plan: Plan) -> None:
     if plan.nemesis.schedule:
         raise UsageError(
-            "a live cluster takes its faults from your test, not from a schedule",
-            remedy="Leave the schedule out, or give it to `onethrone.run`.",
+            "a live cluster gets its faults from your test, so it cannot use a schedule",
+            remedy="Omit the schedule, or pass it to `onethrone.run` instead.",
         )
 
 

@@ -65,7 +65,7 @@ class Proxy:
             self._channel.close()
             self._stderr.close()
             os.close(our_input)
-            raise HarnessError(f"the cluster's controller cannot be started: {error.strerror}") from None
+            raise HarnessError(f"cannot start the cluster's controller: {error.strerror}") from None
         finally:
             os.close(its_input)
             os.close(its_output)

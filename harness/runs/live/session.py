@@ -65,10 +65,10 @@ class Session:
 
     def describe(self) -> str:
         """What the cluster is doing, for the end of an error."""
-        faults = [f"{fault.id} {fault.type} of {join_names([*fault.hosts])}" for fault in self._nemesis.in_force()]
+        faults = [f"{fault.id} {fault.type} on {join_names([*fault.hosts])}" for fault in self._nemesis.in_force()]
         lines = [
             f"Cluster: {self._status.describe()}.",
-            f"Faults in force: {'; '.join(faults) or 'none'}.",
+            f"Active faults: {'; '.join(faults) or 'none'}.",
             f"Run: {self._phases.folder.path}",
         ]
         return "\n  ".join(lines)
@@ -105,7 +105,7 @@ class Session:
         converged = self._nemesis.await_convergence(timeout_s)
         self._check_open()
         if not converged:
-            limit = "the system's bounds" if timeout_s is None else f"{timeout_s:g} s"
+            limit = "the system's deadlines" if timeout_s is None else f"{timeout_s:g} s"
             raise WaitTimeout(f"the cluster did not converge within {limit}")
 
     def _default_timeout_s(self) -> float:
@@ -180,7 +180,7 @@ class Session:
             try:
                 self._save(RunFolder(path, path.parent, linked=False))
             except OSError as error:
-                raise HarnessError(f"{path}: cannot be written: {error.strerror}", remedy=run.MAKE_ROOM) from None
+                raise HarnessError(f"cannot write {path}: {error.strerror}", remedy=run.MAKE_ROOM) from None
             finally:
                 if self._workload and not self.closing.is_set():
                     self._workload.start()
@@ -209,7 +209,7 @@ class Session:
             return name
         if name not in self._services:
             remedy = f"The hosts are {join_names([*self._phases.names])}."
-            raise UsageError(f"there is no host {name!r}", remedy=remedy)
+            raise UsageError(f"unknown host {name!r}", remedy=remedy)
         return self._services[name]
 
     def _check_open(self) -> None:

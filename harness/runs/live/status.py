@@ -66,7 +66,7 @@ class ClusterStatus:
                 return name
         listed, more = list(labels.values())[:GROUPS_LISTED], len(labels) - GROUPS_LISTED
         known = join_names([*listed, f"{more} more"] if more > 0 else listed) if labels else "none"
-        raise UsageError(f"there is no group {text!r}", remedy=f"The cluster has {known}.")
+        raise UsageError(f"unknown group {text!r}", remedy=f"Known groups: {known}.")
 
     def _groups(self, group: str | None) -> list[str | None]:
         return list(dict.fromkeys(name for host in self._hosts for name in self._reports(host, group)))

@@ -38,7 +38,7 @@ from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
 
-UNANNOUNCED = "it has to be prepared before the servers start"
+UNANNOUNCED = "this fault type must be set up before the servers start"
 WORDS = tuple(word for word in TARGETS if word != REPORTER)
 TURN = 4
 """The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
@@ -81,7 +81,7 @@ class LiveFaults:
         self.capabilities = {host: _announced(plan.nemesis.faults, own) for host, own in capabilities.items()}
         if plan.workload.custom_client:
             for own in self.capabilities.values():
-                own[CLIENTS.name] = "a custom workload runs in the test's process, out of the controller's reach"
+                own[CLIENTS.name] = "a custom workload runs in the test process, where the controller cannot control it"
         lease_s = profile.lease_time_s
         servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s or profile.replication else SERVERS_MIN)
         empty = replace(
@@ -104,9 +104,9 @@ class LiveFaults:
             shape = "isolate" if text == "all" or set(targets) >= set(self._hosts) else shape
         if params.get("copy_at_s"):
             raise UsageError(
-                "a live cluster has one copy of its data, from when it started",
+                "a live cluster keeps only one copy of its data, taken at startup",
                 where=f"{fault_type}: copy_at_s",
-                remedy="Leave it out, or write a schedule.",
+                remedy="Omit copy_at_s, or use a schedule.",
             )
         if for_s is None and params.get(LATE_S):  # the server starts at once, and has to in a repeat, too
             params = {**params, LATE_S: ENDLESS_S}
@@ -126,8 +126,8 @@ class LiveFaults:
         if text not in WORDS:
             example = FAULT_TYPES[fault_type].usual_targets
             raise UsageError(
-                f"a {fault_type} is several faults in a row, and each chooses its own servers",
-                remedy=f"Leave the targets out, or give one symbolic target, such as {example!r}.",
+                f"a {fault_type} is a sequence of faults, each of which picks its own servers",
+                remedy=f"Omit the targets, or pass one symbolic target, such as {example!r}.",
             )
         return fault
 
@@ -138,9 +138,11 @@ class LiveFaults:
             if reason := self._refusal(fault_type, host):
                 by_reason.setdefault(UNANNOUNCED if UNANNOUNCED in reason else reason, []).append(host)
         if by_reason:
-            announce = f"Announce it when you create the cluster: faults={[*self.plan.nemesis.faults, fault_type]}."
+            announce = f"Declare it when you create the cluster: faults={[*self.plan.nemesis.faults, fault_type]}."
             raise UsageError(
-                "\n".join(f"{join_names(names)} cannot do {fault_type}: {why}" for why, names in by_reason.items()),
+                "\n".join(
+                    f"cannot inject {fault_type} on {join_names(names)}: {why}" for why, names in by_reason.items()
+                ),
                 remedy=announce if list(by_reason) == [UNANNOUNCED] else "",
             )
         if together := conflicts({fault_type, *earlier_fault_types, *self.plan.nemesis.faults}):
@@ -151,18 +153,22 @@ class LiveFaults:
         if not isinstance(fault_type := FAULT_TYPES[fault.type], MembershipFaultType):
             names = target_lists.names(fault.targets) if fault_type.effect in ("down", "paused") else ()
             if any(name == SPARE or target_lists.host_of(name) in view.spares for name in names):
-                raise UsageError("a spare host has no server yet", where=fault.type, remedy="Add it first.")
+                raise UsageError(
+                    "a spare host has no server yet", where=fault.type, remedy="Add the host to the cluster first."
+                )
             return
         if (rules := self._system.server(self._hosts[0]).membership) and not rules.enabled:
-            remedy = "Give spares= when you create the cluster; spares=0 is enough to remove servers."
-            raise UsageError(f"{self.profile.name} was started with fixed members", where=fault.type, remedy=remedy)
+            remedy = "Pass spares= when you create the cluster. If you only remove servers, spares=0 is enough."
+            raise UsageError(
+                f"{self.profile.name} was started with a fixed membership", where=fault.type, remedy=remedy
+            )
         if fault_type.takes_spare(fault) and not view.spares:
-            remedy = f"Ask for more when you create the cluster: spares={len(self._ensemble.spares) + 1}."
+            remedy = f"Create the cluster with more spares: spares={len(self._ensemble.spares) + 1}."
             raise UsageError(f"{fault.type} needs a spare host, and none is left", remedy=remedy)
         host = target_lists.host_of(fault.targets)
         if host in view.hosts and (host in view.servers) != fault_type.removes:
             raise UsageError(
-                f"{host} is {'not a member' if fault_type.removes else 'a member already'}", where=fault.type
+                f"{host} is {'not a member' if fault_type.removes else 'already a member'}", where=fault.type
             )
 
     def random_schedule(self, fault_types: Collection[str], number: int, damaged: str = "") -> Schedule:
@@ -180,7 +186,9 @@ class LiveFaults:
         generated = run_schedule.choose(plan, self._system, self._ensemble, self.capabilities, None).schedule
         faults = [fault for fault in generated.faults if fault.for_s is not None and fault.when is None]
         if not faults:
-            raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
+            raise UsageError(
+                "cannot generate random faults of these types for this cluster", remedy="Choose other fault types."
+            )
         self.prepare(faults)
         moved = (replace(fault, at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults)
         return self.alone(generator.numbered(moved, f"s{number}f", damaged))
@@ -206,10 +214,12 @@ class LiveFaults:
         target = target.removeprefix(target_lists.HOST_PREFIX)
         target = target if target in hosts else hosts_of_services(self.plan).get(target, target)
         if target in self.plan.nemesis.never:
-            raise UsageError(f"{target} may never be hit", remedy="Choose another host, or take it out of `never`.")
+            raise UsageError(
+                f"{target} is excluded from all faults", remedy="Choose another host, or remove this one from `never`."
+            )
         if target not in hosts:
             raise UsageError(
-                f"there is no host or target {target!r}",
+                f"unknown host or target {target!r}",
                 remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(WORDS)}.",
             )
         return target_lists.name_of(target)
@@ -229,4 +239,4 @@ class LiveFaults:
     def _check_names(self, fault_types: Collection[str]) -> None:
         for fault_type in fault_types:
             if fault_type not in FAULT_TYPES:
-                raise UsageError(f"there is no kind {fault_type!r} of fault{fault_type_hint(fault_type)}")
+                raise UsageError(f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")

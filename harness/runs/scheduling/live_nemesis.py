@@ -193,14 +193,14 @@ class LiveNemesis(NemesisDriver):
         self._await_targets(request)
         self._await_servers()
         if self._own.cancel.is_set():
-            raise HarnessError(f"the {fault_type} was interrupted before it began")
+            raise HarnessError(f"the {fault_type} fault was interrupted before it started")
         tracked = self._start_parts(request) if len(self._live_faults.parts(request)) > 1 else self._start(request)
         self._await(lambda: tracked.verified or (bool(tracked.error) and not self._is_active(tracked)))
         if not tracked.verified:
             self._cancel([tracked.fault.id])
             self._end([tracked])
             raise HarnessError(
-                f"{tracked.fault.id} {fault_type} is not in effect: {tracked.error or self._breakdown()}"
+                f"{tracked.fault.id} {fault_type} did not take effect: {tracked.error or self._breakdown()}"
             )
         if for_s is not None and len(tracked.parts) == 1:
             self._spawn(tracked.fault.id, [tracked], partial(self._ends_within, for_s))
@@ -216,7 +216,7 @@ class LiveNemesis(NemesisDriver):
         """
         tracked = self._by_part.get(fault_id)
         if tracked is None:
-            raise UsageError(f"there is no fault {fault_id!r}")
+            raise UsageError(f"unknown fault {fault_id!r}")
         walker, interruption = self._walkers.get(fault_id), self._interruption
         while walker is not None and walker.thread.is_alive() and not (at_once or interruption.is_set()):
             walker.thread.join(POLL_S)
@@ -224,7 +224,7 @@ class LiveNemesis(NemesisDriver):
         self._end([tracked])
         self._check_undone([tracked])
         if tracked.verified and tracked.error:
-            raise HarnessError(f"a part of {fault_id} {tracked.fault.type} was not in effect: {tracked.error}")
+            raise HarnessError(f"part of {fault_id} {tracked.fault.type} did not take effect: {tracked.error}")
 
     def heal(self) -> None:
         """End the storm and every fault now.  Raises HarnessError if a host did not undo one."""
@@ -244,7 +244,9 @@ class LiveNemesis(NemesisDriver):
             UsageError: There is a storm already, or the hosts cannot do these kinds.
         """
         if "" in self._walkers:
-            raise UsageError("a storm is running already", remedy="End it before you start another.")
+            raise UsageError(
+                "random faults are already being injected", remedy="Stop them before you call random_faults() again."
+            )
         self._live_faults.check_fault_types(fault_types, self._fault_types())
         faults: list[_Tracked] = []
         self._spawn("", faults, partial(self._run_random_faults, self._generate(fault_types), fault_types, faults))
@@ -319,7 +321,9 @@ class LiveNemesis(NemesisDriver):
             if self._ends_within(POLL_S):
                 return
         if words:
-            raise HarnessError(f"the {request.type} of {words[0]} did not begin: no leader for {self._rejoin_s:g} s")
+            raise HarnessError(
+                f"cannot inject {request.type} on the target {words[0]}: there was no leader for {self._rejoin_s:g} s"
+            )
 
     def _start(self, request: Fault) -> _Tracked:
         tracked: list[_Tracked] = []
@@ -332,10 +336,10 @@ class LiveNemesis(NemesisDriver):
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
             self._live_faults.check_hosts(fault.type, resolved.acting, self._fault_types())
             if not resolved.hosts:
-                raise UsageError(f"the {fault.type} would hit nobody: {resolved.reason}")
+                raise UsageError(f"the {fault.type} fault would not affect any host: {resolved.reason}")
             if refusal := self._scheduler.refusal(resolved, view):
                 error = HarnessError if self._scheduler.undo_failures else UsageError
-                raise error(f"the {fault.type} may not begin: {refusal}")
+                raise error(f"cannot inject {fault.type}: {refusal}")
             self._requests += 1
             tracked.append(self._register(resolved.fault, requested=True))
             return self._enter_phase("storm") + self._scheduler.on_request(resolved, view)
@@ -348,7 +352,7 @@ class LiveNemesis(NemesisDriver):
             request.type, hosts_of(request.targets, self._monitor.view()), self._fault_types()
         )
         if refused := run_schedule.over_limits(self._live_faults.plan, self._live_faults.alone((request,))):
-            raise UsageError(f"the {request.type} may not begin: {refused[request.id]}")
+            raise UsageError(f"cannot inject {request.type}: {refused[request.id]}")
         with self._lock:
             self._requests += 1
             tracked = self._register(replace(request, id=f"f{self._requests}"), requested=True)
@@ -386,7 +390,9 @@ class LiveNemesis(NemesisDriver):
         with self._lock:
             problems = [failure.message for failure in self._scheduler.undo_failures if failure.fault.id in parts]
             pending = [tracked.fault for tracked in faults if self._is_active(tracked)]
-        problems = problems or [f"{fault.id} {fault.type} is not surely over: {self._breakdown()}" for fault in pending]
+        problems = problems or [
+            f"{fault.id} {fault.type} may still be active: {self._breakdown()}" for fault in pending
+        ]
         if problems:
             raise HarnessError("\n".join(problems))
 
@@ -402,7 +408,7 @@ class LiveNemesis(NemesisDriver):
 
     def _breakdown(self) -> str:
         """Why a step has no answer."""
-        return self._recorder.failure or next(reversed(self.errors), "its hosts did not answer")
+        return self._recorder.failure or next(reversed(self.errors), "the hosts did not answer")
 
     # ---- threads that walk through schedules -------------------------------------------------------------------------
 
@@ -411,13 +417,13 @@ class LiveNemesis(NemesisDriver):
 
         def main() -> None:
             self._own.cancel = cancel
-            with self._catching(name or "the storm"):
+            with self._catching(name or "random faults"):
                 try:
                     walk()
                 finally:
                     with self._lock:
                         for tracked in (tracked for tracked in faults if not tracked.begun):
-                            tracked.error = "it was ended before it began"
+                            tracked.error = "the fault was canceled before it started"
                     self._end(faults)
 
         cancel = threading.Event()
@@ -455,7 +461,7 @@ class LiveNemesis(NemesisDriver):
             schedule = self._generate(fault_types)
 
     def _keep_up(self) -> None:
-        with self._catching("the watch"):
+        with self._catching("monitoring the cluster"):
             while not self._finished.wait(CATCH_UP_S):
                 self._watch.catch_up()
 
@@ -536,4 +542,4 @@ class LiveNemesis(NemesisDriver):
             try:
                 files.write_atomically(self._path, self.recorded().to_json().encode())
             except OSError as error:
-                self._progress.log(f"{self._path} is not saved: {error.strerror}")
+                self._progress.log(f"cannot save {self._path}: {error.strerror}")

@@ -175,7 +175,7 @@ class NemesisDriver:
             if self._ends_within(0.0):
                 break
             if is_calm and entry.fault and (objection := self._objection()):
-                self._progress.announce(f"{objection}, so no fault is injected")
+                self._progress.announce(f"{objection}, so no faults will be injected")
                 break
             is_calm &= entry.step != START
             if entry.awaited_trigger:
@@ -211,7 +211,7 @@ class NemesisDriver:
 
     def _undo_all(self, pool: ThreadPoolExecutor) -> None:
         self._finished.set()
-        with self._catching("the end"):
+        with self._catching("undoing the remaining faults"):
             self._submit(pool, self._decide(self._scheduler.undo_all))
 
     def _await_entry(self, entry: TimelineEntry, due: float) -> float:
@@ -245,7 +245,9 @@ class NemesisDriver:
         while self._watch.is_late() and not self._finished.is_set() and not self._ends_within(POLL_S):
             pass
         held_s = time.monotonic() - started
-        self._progress.log(f"a bound of the divided timeouts was missed, so the schedule waited {held_s:.1f} s")
+        self._progress.log(
+            f"the cluster missed a deadline with shortened timeouts, so the schedule paused for {held_s:.1f} s"
+        )
         return held_s
 
     def _ends_within(self, wait_s: float) -> bool:
@@ -267,9 +269,13 @@ class NemesisDriver:
             self._scheduler.on_waited(entry, outcome)
         waited_s = max(0.0, time.monotonic() - due)
         if outcome == DEADLINE_PASSED and not entry.holds:
-            self._progress.log(f"{self._watch.describe_deadline()}; going on")
+            self._progress.log(f"{self._watch.describe_deadline()}; continuing")
         elif entry.begins_round and waited_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
-            advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
+            advice = (
+                ", so the run has time for fewer faults; raise --time-limit to fit more"
+                if self._schedule.limit_s
+                else ""
+            )
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s
 
@@ -282,14 +288,15 @@ class NemesisDriver:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
         if not (awaited := self._awaited()):
             return 0.0
-        self._progress.log(f"the next fault waits for {join_names(sorted(awaited))} to be back")
+        self._progress.log(f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault")
         started, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_budget_s)
         while (awaited := self._awaited()) and not self._ends_within(POLL_S):
             if time.monotonic() - started > deadline_s:
                 self._overdue |= awaited
                 late = join_names(sorted(awaited))
                 self._progress.log(
-                    f"{late} did not rejoin within {deadline_s:.0f} s; faults over the limit are skipped"
+                    f"{late} did not rejoin within {deadline_s:.0f} s; skipping faults that would take too many "
+                    "servers down"
                 )
         waited_s = time.monotonic() - started
         self._wait_budget_s = max(0.0, self._wait_budget_s - waited_s)
@@ -305,7 +312,7 @@ class NemesisDriver:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
         started = time.monotonic()
         if not self._monitor.wait(lambda monitor: monitor.converged(self._addresses), deadline_s):
-            self._progress.log(f"{self._election.unsettled} after {deadline_s:g} s; going on")
+            self._progress.log(f"{self._election.unsettled} after {deadline_s:g} s; continuing")
         return time.monotonic() - started
 
     def _await_leader(self, entry: TimelineEntry) -> float:
@@ -356,7 +363,7 @@ class NemesisDriver:
         for line in filter(None, (_progress_line(op, self._election) for op in ops)):
             self._progress.log(line)
         for failure in given_up:
-            self._progress.announce(f"{failure.message}; no more faults are injected")
+            self._progress.announce(f"{failure.message}; no more faults will be injected")
         return [command for command in commands if not isinstance(command, RecordOp)]
 
     def _track(self, ops: list[RecordOp]) -> None:
@@ -408,7 +415,7 @@ class NemesisDriver:
 
     def _await_turn(self, turn: AwaitTurn) -> Callable[[], Commands]:
         """Waits for the procedures before this one, and returns how to ask the scheduler to begin it."""
-        self._progress.log(f"{turn.fault.id} {turn.fault.type} waits for the change of members before it")
+        self._progress.log(f"{turn.fault.id} {turn.fault.type} is waiting for the previous membership change")
         while self._scheduler.is_waiting(turn.fault.id) and not self._finished.wait(POLL_S):
             pass
         return lambda: [] if self._finished.is_set() else self._scheduler.on_turn(turn, self._view())
@@ -464,7 +471,9 @@ class NemesisDriver:
         except Exception as error:  # the hosts may have done it: the scheduler undoes what nobody knows of
             LOG.exception("%s", fault.id)
             self._add_error(f"{fault.id} {fault.type}", error)
-            return {host: Answer(ok=False, error="the harness failed to send", unknown=True) for host in requests}
+            return {
+                host: Answer(ok=False, error="Onethrone failed to send the request", unknown=True) for host in requests
+            }
 
     @contextlib.contextmanager
     def _catching(self, context: str) -> Iterator[None]:
@@ -509,24 +518,24 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     if step == STOP:
         measured = describe_measurements(op.f, op.value["evidence"])
         return (
-            f"{short} is over{election.held.get(op.value.get('held', ''), '')}{measured and f'  [{measured}]'}"
+            f"{short} ended{election.held.get(op.value.get('held', ''), '')}{measured and f'  [{measured}]'}"
             if op.type == "ok"
-            else f"{short}: not surely over: {op.error}"
+            else f"{short} may still be active: {op.error}"
         )
     if op.type == "ok":
-        after = f"{op.value['late_ms']:.1f} ms after its event" if "late_ms" in op.value else ""
+        after = f"{op.value['late_ms']:.1f} ms after its trigger" if "late_ms" in op.value else ""
         after = after or f"in {op.value['in_place_ms']:.0f} ms"
         changes = describe_changes(op.f, op.value["evidence"])
         return f"{resolved.fault.id} {_describe_fault(resolved)}{changes and ': '}{changes}  [verified {after}]"
-    subject = f"{resolved.fault.id} {_describe_fault(resolved)}: not in effect" if resolved.hosts else short
+    subject = f"{resolved.fault.id} {_describe_fault(resolved)} did not take effect" if resolved.hosts else short
     return f"{subject}: {op.error}"
 
 
 def _arm_progress_line(op: RecordOp) -> str:
     short = f"{op.value['fault']} {op.f}"
     if op.type == "invoke":
-        return f"{short} waits for the event {op.value['when']['event']!r}"
-    return "" if op.type == "ok" else f"{short}: not in effect: {op.error}"
+        return f"{short} is waiting for the event {op.value['when']['event']!r}"
+    return "" if op.type == "ok" else f"{short} did not take effect: {op.error}"
 
 
 def _describe_fault(resolved: ResolvedFault) -> str:
@@ -534,6 +543,6 @@ def _describe_fault(resolved: ResolvedFault) -> str:
     params = " ".join(f"{name}={value}" for name, value in fault.params.items())
     targets, successor = resolved.targets or resolved.hosts, ""
     if resolved.fault_type.changes_members and len(targets) > 1:
-        targets, successor = targets[:1], f"by {targets[1]}"
+        targets, successor = targets[:1], f"with {targets[1]}"
     reason = f"({resolved.reason})" if resolved.reason else ""
-    return " ".join(filter(None, [fault.type, fault.shape, params, f"of {', '.join(targets)}", reason, successor]))
+    return " ".join(filter(None, [fault.type, fault.shape, params, f"on {', '.join(targets)}", reason, successor]))

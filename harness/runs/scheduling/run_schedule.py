@@ -102,16 +102,16 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     faults = tuple(fault for fault in schedule.faults if fault.type in fault_types)
     if schedule.faults and not faults:
         raise UsageError(
-            f"none of its faults is of the kind {' or '.join(fault_types)}",
+            f"the schedule has no fault of type {' or '.join(fault_types)}",
             where=written_schedule.name_of(plan.nemesis.schedule),
-            remedy=f"It has: {', '.join(_fault_types_of(schedule))}.",
+            remedy=f"Its fault types are: {', '.join(_fault_types_of(schedule))}.",
         )
     whole, schedule = schedule, schedule.only(faults)
     left_out = _left_out(whole, schedule)
     if len(copy_times(schedule.faults)) > COPIES_MAX:
-        remedy = "Let some of these faults share a copy."
+        remedy = "Use the same copy_at_s for some of these faults."
         raise UsageError(
-            f"more than {COPIES_MAX} different copy_at_s",
+            f"the schedule has more than {COPIES_MAX} different values of copy_at_s",
             where=written_schedule.name_of(plan.nemesis.schedule),
             remedy=remedy,
         )
@@ -119,7 +119,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
         raise UsageError(
             "\n".join(together),
             where=written_schedule.name_of(plan.nemesis.schedule),
-            remedy=Message("Leave one out with ", Option("faults"), "."),
+            remedy=Message("Exclude one of these fault types with ", Option("faults"), "."),
         )
     if refused := over_limits(plan, schedule):
         raise UsageError(
@@ -127,7 +127,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
                 f"{written_schedule.name_of(plan.nemesis.schedule)}: {fault}: {why}" for fault, why in refused.items()
             ),
             remedy=Message(
-                "Leave these faults out, or change the limits (", Option("max_down"), ", ", Option("never"), ")."
+                "Remove these faults, or change the limits (", Option("max_down"), ", ", Option("never"), ")."
             ),
         )
     return schedule, left_out
@@ -147,9 +147,11 @@ def with_spares(plan: Plan) -> Plan:
             if is_generated:
                 break
             raise UsageError(
-                f"the schedule needs {plural(needed, 'spare host')} besides {MIN_PARTICIPANTS} members, and there are "
-                f"{plural(len(plan.hosts.names), 'host')} in all",
-                remedy=Message("Name more with ", Option("hosts"), "; the last ones are the spares."),
+                f"the schedule needs {plural(needed, 'spare host')} in addition to {MIN_PARTICIPANTS} members, but "
+                f"you specified only {plural(len(plan.hosts.names), 'host')}",
+                remedy=Message(
+                    "List more hosts with ", Option("hosts"), ". The last hosts in the list become the spares."
+                ),
             )
         plan = plan.with_key("hosts.spares", spares + 1 if plan.hosts.names else needed)
     return plan
@@ -211,7 +213,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
         return
     system = system_of(plan)
     if not schedule.faults:
-        yield "the schedule has no faults, so the run cannot be valid"
+        yield "the schedule has no faults, so the run cannot pass"
     elif not schedule.unknown_hosts(roles_of(plan, system).hosts):
         yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
@@ -225,7 +227,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     servers, system = system, _with_services(plan, system) if plan else system
     system_name, candidates = system.profile().name, system.profile().candidates
     uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
-    by_address = f"{system_name} knows its servers by their addresses, not by names"
+    by_address = f"{system_name} identifies its servers by address, not by DNS name"
     capabilities = {}
     for name, of_host in of_hosts.items():
         server = system.server(name)
@@ -245,7 +247,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
         refused = {backend.name: why for backend, why in reasons.items() if backend not in needed}
         own = {DATA_DIR.name: "", DATA_COPY.name: ""}
         if not server.data_dir:
-            why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
+            why = f"{system_name} does not declare its data directory (`data_dir` in a system file or a plug-in)"
             why = "a candidate has no data directory" if name in candidates else why
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         elif why := services.why_no_data_faults(server):
@@ -352,9 +354,11 @@ def choose(
             for fault_type in _fault_types_of(schedule)
             if fault_type not in inapplicable and _possible(fault_type, capabilities)
         ]
-        leave_out = Message("Leave these kinds out: ", Option("faults", ",".join(remaining)))
+        leave_out = Message("To skip the unsupported fault types, use ", Option("faults", ",".join(remaining)))
         permission = clock_permission.remedy(capabilities.values(), _fault_types_of(schedule))
-        remedy = joined("\n  ", [leave_out if remaining else "These hosts can do none of it.", permission])
+        remedy = joined(
+            "\n  ", [leave_out if remaining else "None of the schedule's faults can run on these hosts.", permission]
+        )
         lacking = {
             fault_type: why
             for fault_type in _fault_types_of(schedule)
@@ -364,7 +368,9 @@ def choose(
         message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
         raise UnsupportedFaults(message, remedy=remedy, reasons=lacking | inapplicable)
     if together := conflicts(_fault_types_of(schedule)):
-        raise UsageError("\n".join(together), remedy=Message("Leave one out with ", Option("faults"), "."))
+        raise UsageError(
+            "\n".join(together), remedy=Message("Exclude one of these fault types with ", Option("faults"), ".")
+        )
     for version in releases.versions_in(schedule.faults):
         releases.system_at(plan, ensemble, version)
     return FilteredSchedule(schedule, left_out)
@@ -379,7 +385,7 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     if reasons := {fault.id: why for fault in schedule.faults if (why := why_no_change(plan, system, fault))}:
         raise UnsupportedFaults(
             "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
-            remedy="Change these faults, or leave them out.",
+            remedy="Change or remove these faults.",
             reasons={fault.type: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
         )
     roles = roles_of(plan, system)
@@ -392,13 +398,13 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
         names = [target_lists.HOST_PREFIX * (name in TARGETS) + name for name in service_hosts(plan, system)]
         raise UsageError(
             "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
-            remedy=f"Leave these faults out, or aim them at another target, such as {others}."
+            remedy=f"Remove these faults, or give them another target, such as {others}."
             + (f" The services are: {', '.join(names)}." if names else ""),
         )
     if reasons := impossible_faults(plan, schedule):
         raise UsageError(
             "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
-            remedy="Change the order or the targets of these faults (docs/membership.md).",
+            remedy="Change the order or the targets of these faults (see docs/membership.md).",
         )
 
 
@@ -431,10 +437,10 @@ def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
     name, rules = system.profile().name, system.server(host_names(plan)[0]).membership
     assert rules is not None
     if (join := fault.params.get("join")) and join not in rules.joins_as:
-        return f"no server joins {name} as a {join}; leave out `join`"
+        return f"a server cannot join {name} as a {join}; omit `join`"
     reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED
     if reuses_host and not rules.same_host:
-        return f"{name} cannot use a removed server's host again; use a spare"
+        return f"{name} cannot reuse the host of a removed server; use a spare host"
     return ""
 
 
@@ -445,8 +451,8 @@ def check_latency(plan: Plan, capabilities: Capabilities) -> None:
         for host, own in capabilities.items()
         if plan.nemesis.latency_s
     }
-    if lines := [f"{host} cannot keep a latency: {why}" for host, why in reasons.items() if why]:
-        raise UsageError("\n".join(lines), remedy=Message("Leave out ", Option("latency_s"), ", or use other hosts."))
+    if lines := [f"cannot add latency on {host}: {why}" for host, why in reasons.items() if why]:
+        raise UsageError("\n".join(lines), remedy=Message("Omit ", Option("latency_s"), ", or use other hosts."))
 
 
 def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
@@ -458,14 +464,14 @@ def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, candi
         {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
     ]
     why = [
-        f"{name} cannot do {fault_type}: {reason}"
+        f"cannot inject {fault_type} on {name}: {reason}"
         for fault_type in dict.fromkeys(plan.nemesis.faults)
         if FAULT_TYPES[fault_type].shaped or not any(role and _possible(fault_type, role) for role in roles)
         for name, of_host in capabilities.items()
         if (reason := FAULT_TYPES[fault_type].why_not(of_host))
     ]
     if why:
-        raise UsageError("\n".join(why), remedy=Message("Leave these kinds out of ", Option("faults"), "."))
+        raise UsageError("\n".join(why), remedy=Message("Remove these fault types from ", Option("faults"), "."))
 
 
 def generate(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
@@ -488,8 +494,8 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
     schedule, _ = _within_limits(plan, generated)
     if generated.faults and not schedule.faults:
         raise UsageError(
-            Message("no fault of the schedule keeps to the limits ", Option("max_down"), " and ", Option("never")),
-            remedy=Message("Allow more, or give a ", Option("schedule"), " of faults that do."),
+            Message("every generated fault exceeds the limits set by ", Option("max_down"), " and ", Option("never")),
+            remedy=Message("Relax the limits, or pass a ", Option("schedule"), " whose faults stay within them."),
         )
     return FilteredSchedule(schedule, _left_out(generated, schedule))
 
@@ -517,7 +523,7 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
     if unused := [fault_type for fault_type in lack.fault_types if fault_type not in impossible]:
-        return f"needs {unused[0]} among the kinds of fault"
+        return f"needs the fault type {unused[0]} to be enabled"
     return (
         f"needs {lack.fault_types[0]}, but {impossible[lack.fault_types[0]]}" if lack.fault_types else f"needs {lack}"
     )
@@ -556,27 +562,27 @@ def _peer_ports(system: System, fault_type: str) -> list[int]:
     if ports := [port.number for port in system.profile().ports if port.peers]:
         return ports
     raise UsageError(
-        f"{fault_type}: the servers' ports are not known",
-        remedy=Message("Give a ", Option("schedule"), " that names the port."),
+        f"{fault_type}: the ports that the servers use to talk to each other are unknown",
+        remedy=Message("Pass a ", Option("schedule"), " that specifies the port."),
     )
 
 
 def _next_release(system: System, host: str, fault_type: str) -> str:
     if why := mixed.why_no_upgrade(system, host):
-        raise UsageError(f"{fault_type}: {why}", remedy=Message("Leave this kind out of ", Option("faults"), "."))
+        raise UsageError(f"{fault_type}: {why}", remedy=Message("Remove this fault type from ", Option("faults"), "."))
     profile = system.profile()
     version = profile.settings.get("version", "")
     versions = list(system.releases() if version and isinstance(system, Versioned) else ())
     if version in versions[:-1]:
         return versions[versions.index(version) + 1]
     raise UsageError(
-        f"{fault_type}: no release after {profile.title or profile.name} is known",
+        f"{fault_type}: Onethrone knows no release newer than {profile.title or profile.name}",
         remedy=Message(
-            "Start with an earlier one (",
+            "Start with an earlier release (",
             Option("system"),
-            " NAME@VERSION), or give a ",
+            " NAME@VERSION), or pass a ",
             Option("schedule"),
-            " that names the version.",
+            " that specifies the version.",
         ),
     )
 
@@ -620,7 +626,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         of_clients = [name for name in client_guarantees() if name != "availability" or not plan.workload.custom_client]
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
         value["claimed"] = [guarantee for guarantee in value.get("claimed", ()) if guarantee not in of_clients]
-        value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
+        value["why"] |= dict.fromkeys(of_clients, "the system's default workload did not run")
     value = speedup.with_allowance(value, plan)
     stated = deadlines | {"client_timeout_s": plan.workload.deadline_s}
     value = latency.with_latency(value, plan.nemesis, [name for name, deadline_s in stated.items() if deadline_s])

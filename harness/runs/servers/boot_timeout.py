@@ -77,4 +77,6 @@ def health_budget_s(check: HealthCheck) -> float:
 
 def more_time(waited_s: float) -> Message:
     """The advice for a boot that timed out after this long."""
-    return Message("If the boot only needs more time, set ", Option("start_timeout_s"), f" above {waited_s:g} s.")
+    return Message(
+        "If the servers just need more time to boot, set ", Option("start_timeout_s"), f" to more than {waited_s:g} s."
+    )

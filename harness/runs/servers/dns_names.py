@@ -48,8 +48,8 @@ def records(cluster: Cluster, servers: Mapping[str, ServerSpec], asker: str) -> 
         own = filter(None, (server.hostname, *server.aliases, *of_container))
         for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
             if not NAME.fullmatch(name):
-                remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."
-                raise UsageError(f"{name!r} cannot be a DNS name", where=host, remedy=remedy)
+                remedy = "Use letters, digits, - and _, with at most 63 characters between dots."
+                raise UsageError(f"{name!r} is not a valid DNS name", where=host, remedy=remedy)
             names.setdefault(name, []).append(host)
     addresses = {
         host: _address_for(servers[asker].container, server.container) or cluster.addresses[host][0]

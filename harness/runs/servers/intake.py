@@ -73,17 +73,17 @@ BEFORE_STOP_NS = 1000
 """How long before `stopped` a line is dated that was read after it."""
 
 _EVENT_ERRORS = {
-    "lost": "it is lost: {reason}",
-    "missed": "the controller lost {count} of its injector's events",
-    "healed": "its injector received nothing from the controller for too long, and undid every fault",
+    "lost": "lost contact with the host: {reason}",
+    "missed": "the controller missed {count} of the fault injector's events",
+    "healed": "the fault injector did not hear from the controller for too long, so it undid all faults",
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
-    "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
-    "syncs-failed": "the supervisor of its server's syncs ended with code {code}, so the server was killed",
-    "filter-failed": "our seccomp filter may have made its server exit with EINTR: {error}. "
-    "Use --faults to leave out disk-slow, disk-failing and power-cut",
-    "container-failed": "its container cannot be started: {error}",
-    "repair-failed": "its server's good data cannot be put back: {error}",
-    "tail-failed": "its {stream} cannot be read: {error}",
+    "reader-failed": "the program that reads the server's output exited with code {code}; see the server's log",
+    "syncs-failed": "the process that intercepts disk syncs exited with code {code}, so the server was killed",
+    "filter-failed": "Onethrone's seccomp filter may have caused the server to exit with EINTR: {error}. "
+    "Use --faults to exclude disk-slow, disk-failing and power-cut",
+    "container-failed": "cannot start the container: {error}",
+    "repair-failed": "cannot restore the server's original data: {error}",
+    "tail-failed": "cannot read the server's {stream}: {error}",
 }
 """The events after which a run no longer follows its plan, with their messages."""
 
@@ -93,9 +93,12 @@ class NoEpochs(UsageError):
 
     def __init__(self, system: str, host: str) -> None:
         super().__init__(
-            f"{host} leads without an epoch, but {system} claims unique-leader, which needs one",
-            remedy="Report the leader's epoch. If the system has none, give its profile the claim "
-            'GuaranteeSpec("unique-leader", "reported").',
+            f"{host} became leader without reporting an epoch, but {system} guarantees unique-leader, which cannot "
+            "be checked without epochs",
+            remedy=(
+                'Report the leader\'s epoch. If the system has no epochs, add GuaranteeSpec("unique-leader", '
+                '"reported") to its profile.'
+            ),
         )
 
 
@@ -170,7 +173,7 @@ class Intake:
             try:
                 sent = self._injectors[host].drain(max(1.0, until - time.monotonic()), self.shutdown_ns)[EVENTS]["sent"]
             except (HostError, KeyError) as error:
-                LOG.warning("%s: its events could not be counted: %s", host, error)
+                LOG.warning("%s: could not count the host's events: %s", host, error)
                 sent = None
             counts[host] = {"sent": sent, "received": self.received(host)}
             self._unmatched.on_stop(host, time.monotonic_ns())
@@ -226,7 +229,7 @@ class Intake:
             shift_ns = self._injectors[host].boot_clock.shift_ns
         except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
             system = self._run.ensemble[host].system or self._run.system
-            return f"the parser of {system}'s log failed: {describe_unexpected(error)}"
+            return f"the log parser for {system} failed: {describe_unexpected(error)}"
         if self._run.complete_reports is False and self._run.groups is None:
             self._unmatched.feed(
                 host, "" if has_matched(self.parsers[host], line) else line, reports, time.monotonic_ns()
@@ -257,10 +260,12 @@ class Intake:
             self.last_errors[host] = report.line
             if report.is_ours:
                 self._killed.add(host)
-                self.disturbed[host] = f"we killed the server on {host}, because {report.line}; make it log less"
+                self.disturbed[host] = (
+                    f"Onethrone killed the server on {host}, because {report.line}; make the server log less"
+                )
                 self._monitor.log(self.disturbed[host])
             value = {"signature": report.signature, "line": report.line}
-            return "a reported error without a time" if report.at is None else ("complaint", value, report.at)
+            return "a logged error has no timestamp" if report.at is None else ("complaint", value, report.at)
         if isinstance(report, StateReport):
             return "state", report.value(self.sids[host], self.sid_by_identity), report.at
         assert not isinstance(report, CandidateReport)
@@ -313,7 +318,7 @@ class Intake:
         elif name == "stored":
             self._record_stored_state(host, event)
         elif name == "disk-failed":
-            self._monitor.log(f"{host}: what its server left on the disk is not judged: {event['error']}")
+            self._monitor.log(f"{host}: cannot check the state that the server left on disk: {event['error']}")
         elif name != "missed":
             self._record_event(host, name, event)
 
@@ -322,8 +327,8 @@ class Intake:
             self.impossible_faults.setdefault(event["kind"], f"on {host}, {event['why']}")
             return
         self.disturbed[host] = (
-            f"on {host}, {event['program']} waits in a way that does not follow our skewed clock; "
-            "leave out the kind `clock`"
+            f"on {host}, {event['program']} uses timers that ignore the injected clock skew; exclude the fault type "
+            "`clock`"
         )
         self._monitor.log(self.disturbed[host])
 
@@ -339,21 +344,27 @@ class Intake:
             self._unmatched.on_stop(host, time.monotonic_ns())
         elif name == "repaired":
             why = "exited" if event["why"] == "exited" else "did not rejoin"
-            self._monitor.log(f"{host} {why} with the data that {event['fault']} left; it gets its good data back")
+            self._monitor.log(f"{host} {why} after {event['fault']} changed its data; restoring its original data")
         elif name in ("starved", "recovered"):
             # Starvation shows only later, so it is dated back; but not to before our first contact with the host.
             host_ns = max(host_ns, self._injectors[host].clock.first or 0)
         value = {key: field for key, field in event.items() if key not in ("event", "seq", "host_time", "sent", "wall")}
         if reason := self._record(host, name, value, HostTime(host_ns), in_order=name != "starved"):
-            self.fail(host, f"the event {name!r} of its injector is not in the history: {reason}")
+            self.fail(host, f"could not record the injector event {name!r} in the history: {reason}")
         elif name == "child-exited":
-            self._monitor.log(f"{host}: a child of its server {msgspec.convert(value, Stopped).describe()}")
+            self._monitor.log(f"{host}: a child process of the server {msgspec.convert(value, Stopped).describe()}")
         elif name == "stopped" and not value.get("asked") and host not in (*self._run.candidates, *self._killed):
             stopped = msgspec.convert(value, Stopped)
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
-            design = "; it is started again, as its system declares" if stopped.permitted_by else words
-            design += "; its policy restarts it" if stopped.restarts else ""
-            context = " on its removal" if self._monitor.members.may_be_removed(host) else ", and we did not stop it"
+            design = (
+                "; restarting it, because the system declares this exit as expected" if stopped.permitted_by else words
+            )
+            design += "; its restart policy will restart it" if stopped.restarts else ""
+            context = (
+                " after its removal from the cluster"
+                if self._monitor.members.may_be_removed(host)
+                else " (not stopped by Onethrone)"
+            )
             self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
 
     def _record_cpu_wait(self, host: str, event: dict[str, Any]) -> None:
@@ -369,7 +380,7 @@ class Intake:
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
         """The whole host did not run in this time, whatever its own injector thinks."""
-        self._monitor.log(f"{host} stood still for {lost_ns / 1e9:.1f} s")
+        self._monitor.log(f"{host} stalled for {lost_ns / 1e9:.1f} s")
         self._monitor.report(host, "starved", {"late_ns": lost_ns, "stood_still": True}, controller_ns=since)
         recovered = {"longest_ns": lost_ns, "lasted_ns": until - since, "stood_still": True}
         self._monitor.report(host, "recovered", recovered, controller_ns=until)
@@ -387,7 +398,7 @@ class Intake:
             states = list(parse(files))
         except Exception as error:  # noqa: BLE001 - a plug-in's parser
             if host not in self.changed_data:
-                self.fail(host, f"the parser of {self._run.system}'s state files failed: {describe_unexpected(error)}")
+                self.fail(host, f"the state file parser for {self._run.system} failed: {describe_unexpected(error)}")
             return
         for state in states:
             if state.group is not None and state.group not in (self._run.groups or {}):
@@ -396,7 +407,7 @@ class Intake:
             # While the server runs, lines that it wrote earlier may still arrive.
             reason = self._record(host, "stored", value, at, in_order=not running)
             if reason and host not in self.changed_data:
-                self.fail(host, f"what its server left on the disk is not in the history: {reason}")
+                self.fail(host, f"could not record the server's on-disk state in the history: {reason}")
 
     # ---- times -------------------------------------------------------------------------------------------------------
 
@@ -438,7 +449,7 @@ class Intake:
     def _validate(self, op: Op) -> str:
         """Why the checkers would reject a history with this op; empty where they would not."""
         if nests_too_deep(op.value):
-            return f"it nests more than {LEVELS_MAX} levels"
+            return f"the value is nested more than {LEVELS_MAX} levels deep"
         try:
             parse_value(decode(encode(op)), self._run)
         except (InvalidValue, OverflowError, TypeError, UnicodeEncodeError, *JSON_ERRORS) as problem:

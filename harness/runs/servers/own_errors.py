@@ -81,6 +81,6 @@ class OwnErrors:
         output = folder.run(f'cd "$1" || exit 0; {"; ".join(commands)}')
         for program, text in zip(FILES, masking.masked(output).split(_SEPARATOR), strict=False):
             if traceback := _TRACEBACK.search(text):
-                LOG.error("%s: the output of our %s:\n%s", host, program, text.strip())
+                LOG.error("%s: output of Onethrone's %s:\n%s", host, program, text.strip())
                 return f"{host}: Onethrone's {program} failed: {printable(traceback['error'])[:QUOTED_CHARS_MAX]}"
         return ""

@@ -109,8 +109,8 @@ def check_same_guarantees(system: System, release: Release) -> None:
     own = system.profile()
     if mixed.weakest_of([own, release.system.profile()]) != mixed.weakest_of([own]):
         raise UsageError(
-            f"release {release.version} claims less than the one that this cluster started with",
-            remedy="Start the cluster in that release, or put the upgrade into a schedule.",
+            f"release {release.version} has weaker guarantees than the release that this cluster started with",
+            remedy="Start the cluster with that release, or put the upgrade in a schedule.",
         )
 
 

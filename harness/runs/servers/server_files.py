@@ -109,7 +109,7 @@ class ServerFiles:
 
         missing = self._cluster.on_each_host(fetch, raises=False)
         for host, problem in missing.items():
-            self._monitor.log(f"{host}: the data of its server is not inspected: {problem}")
+            self._monitor.log(f"{host}: cannot inspect the server's data: {problem}")
         try:
             for host, reported in _find_errors(inspections, data_dirs):
                 value = {"signature": reported.signature, "line": reported.line, "count": reported.count}
@@ -117,7 +117,7 @@ class ServerFiles:
         except HarnessError:
             raise
         except Exception as error:  # noqa: BLE001 - a plug-in's parser, on files that may hold anything
-            self._monitor.log(f"the servers' data cannot be inspected: {describe_unexpected(error)}")
+            self._monitor.log(f"cannot inspect the servers' data: {describe_unexpected(error)}")
         finally:
             masking.mask_files(path for folder in data_dirs.values() for path in folder.rglob("*"))
 
@@ -135,12 +135,12 @@ class ServerFiles:
                         f"{self._installation.directory}/{log}", folders[host] / log, deadline_s=remaining_s
                     )
                 except UNREACHABLE as error:
-                    problems.append(f"{log} of {host} could not be fetched: {error}")
+                    problems.append(f"could not download {log} from {host}: {error}")
                 finally:
                     masking.mask_files([folders[host] / log])
 
         failures = self._cluster.on_each_host(fetch, raises=False)
-        return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]
+        return problems + [f"could not download any logs from {host}: {reason}" for host, reason in failures.items()]
 
 
 def _find_errors(

@@ -213,7 +213,7 @@ class StartOrder:
         for host in in_vain or waiting:
             self._progress[host].why_unstarted = why = self._why_waiting([host], deadline_s)[1]
             self._monitor.retire_service(host)
-            self._monitor.log(f"{why}; no server depends on it, so the run goes on without it")
+            self._monitor.log(f"{why}; no server depends on it, so the run continues without it")
         return [host for host in waiting if not self._progress[host].why_unstarted]
 
     def _await_news(self, waiting: Sequence[str], began_s: float) -> None:
@@ -279,8 +279,8 @@ class StartOrder:
 
     def exit_error(self, host: str) -> SetupFailed:
         """The error for a server that has exited before the first leader."""
-        problem = f"{self._label(host)} {self._last_exit(host).describe()} before there was a leader"
-        return self._error(host, problem, "Fix what its log reports.")
+        problem = f"{self._label(host)} {self._last_exit(host).describe()} before a leader was elected"
+        return self._error(host, problem, "Fix the problem that its log shows.")
 
     def has_exited(self, host: str) -> bool:
         """Whether its program has ever exited by itself, even if its policy has restarted it."""
@@ -306,17 +306,18 @@ class StartOrder:
         for host in filter(self.has_failed, self._services) if no_leader else self.failed():
             raise self._error(
                 host,
-                ("no first leader came, and " if no_leader else "")
+                ("no leader was elected, and " if no_leader else "")
                 + f"{self._label(host)} {self._last_exit(host).describe()}",
-                "Repair the service, or leave it out if the servers do not need it.",
+                "Fix the service, or remove it if the servers do not need it.",
             )
 
     def _refuse_unchecked(self) -> None:
         for host, other, condition in self._unmet(list(self._startups)):
             if condition == "service_healthy" and other not in self._checked:
                 raise SetupFailed(
-                    f"{self._label(host)} waits until {self._label(other)} is healthy, but that has no health check",
-                    remedy="Give it a healthcheck, or depend on it with the condition service_started.",
+                    f"{self._label(host)} waits until {self._label(other)} is healthy, but {self._label(other)} has "
+                    "no health check",
+                    remedy="Add a healthcheck, or use the condition service_started in depends_on.",
                 )
 
     def _why_waiting(self, waiting: Sequence[str], deadline_s: float) -> tuple[str, str, Text]:
@@ -325,27 +326,27 @@ class StartOrder:
             self._unmet(waiting), key=lambda one: (self._is_hopeless(*one[1:]), self._progress[one[1]].started)
         )
         progress = self._progress[other]
-        remedy: Text = "Look at its log."
+        remedy: Text = "Check its log."
         if progress.is_gone:
             outcome = f"it {self._last_exit(other).describe()}"
         elif progress.why_unstarted:
-            outcome = "it never starts"
+            outcome = "it will never start"
         elif progress.exits >= LOOP_RESTARTS:  # more time would not help
             outcome = f"it is in a restart loop: it has exited {progress.exits} times"
         elif self._is_hopeless(other, condition):
-            outcome = "its health check has failed too often"
+            outcome = "its health check failed too many times"
             remedy = more_time(math.ceil(time.monotonic() - progress.started_at_s))
         else:
             outcome = f"that did not happen within {deadline_s:g} s"
             remedy = more_time(deadline_s)
         if condition == "service_healthy" and progress.health_output:
-            outcome += f"; the check printed: {progress.health_output}"
-        problem = f"{self._label(host)} waits until {self._label(other)} {AWAITED[condition]}, but {outcome}"
+            outcome += f"; the health check printed: {progress.health_output}"
+        problem = f"{self._label(host)} cannot start until {self._label(other)} {AWAITED[condition]}, but {outcome}"
         return other, problem, remedy
 
     def _error(self, host: str, problem: str, remedy: Text) -> SetupFailed:
         lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
-        quoted = f"\n  The last lines of {self._progress[host].name}:{lines}" if lines else ""
+        quoted = f"\n  Last lines of output from {self._progress[host].name}:{lines}" if lines else ""
         errors = "".join(f"\n  {line}" for line in self.quote_errors([host, *self._not_up()]))
         return SetupFailed(problem + quoted + errors, remedy=joined(" ", ["No fault was injected.", remedy]))
 
@@ -378,7 +379,7 @@ class StartOrder:
             elif progress.started and host in self._checked and not progress.was_healthy:
                 hints.append(f"the health check of {self._label(host)} never passed: {progress.health_output}")
             elif progress.started and host in self._services:
-                words = "".join(f"; its last line: {printable(line)[:300]}" for line in self._output(host)[-1:])
+                words = "".join(f"; it last printed: {printable(line)[:300]}" for line in self._output(host)[-1:])
                 hints.append(f"{self._label(host)} {'has completed' if progress.completed else 'runs'}{words}")
         return hints
 
@@ -406,7 +407,7 @@ class StartOrder:
             if event["event"] == "health":
                 self._on_health(host, event["status"], " ".join(map(printable, event["output"].split())))
             elif event["event"] == "lost" and host in self._services:
-                self._on_exit(host, Stopped(last_lines=["its host was lost"]))
+                self._on_exit(host, Stopped(last_lines=["lost contact with its host"]))
             elif event["event"] == "service-started" and self._progress[host].is_down and not self._has_ended:
                 self._progress[host].is_down = False
                 self._monitor.note_service("service-started", service=self._progress[host].name)
@@ -456,8 +457,8 @@ class StartOrder:
             what = (
                 "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
             )
-            sequel = "; no server depends on it, so the run goes on" if is_spared else ""
-            restart = "; its policy restarts it" if stopped.restarts else ""
+            sequel = "; no server depends on it, so the run continues" if is_spared else ""
+            restart = "; its restart policy will restart it" if stopped.restarts else ""
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
 
     def _is_needed(self, service: str) -> bool:

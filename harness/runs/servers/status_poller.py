@@ -97,7 +97,7 @@ class StatusPoller:
             except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
                 if str(error) != last_problem:
                     last_problem = str(error)
-                    LOG.info("%s: no status: %s", host, error or type(error).__name__)
+                    LOG.info("%s: the status query failed: %s", host, error or type(error).__name__)
 
     def _poll(self, host: str, stale: Reports) -> None:
         sent_ns = time.monotonic_ns()

@@ -56,12 +56,15 @@ def load(path: Path, settings: Mapping[str, str]) -> Config:
     kubernetes_files.refuse(path)
     for name, value in settings.items():
         if not _SETTABLE.fullmatch(name) or "\0" in value or secrets.suggests_secret(name, value):
-            problem = f"{name!r} cannot be a setting: it may be a secret, which a run would save, or change Compose"
+            problem = (
+                f"{name!r} cannot be passed as a setting, because it may be a secret (and runs save their settings), "
+                "or may change how Compose behaves"
+            )
             raise UsageError(problem, where=str(path), remedy="Set it in your environment, or in .env.")
     try:
         files.read(path, files.PLAN_BYTES_MAX)
     except OSError as error:
-        raise UsageError(f"it cannot be read: {error.strerror}", where=str(path)) from None
+        raise UsageError(f"cannot read the file: {error.strerror}", where=str(path)) from None
     overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
     overrides = overrides[:1] if path.name in notation.COMPOSE_NAMES else []
     tool = tools.command("docker-compose")
@@ -76,7 +79,7 @@ def load(path: Path, settings: Mapping[str, str]) -> Config:
     if resolved.returncode:
         raise _error(path, resolved.stderr, variables, unset)
     notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
-    notes += [f"the variable {name} is not set, so it is empty" for name in unset]
+    notes += [f"the variable {name} is not set, so it defaults to an empty string" for name in unset]
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
     model = _with_binds(json.loads(resolved.stdout), path)
     _drop_ignored_permissions(model)
@@ -125,8 +128,10 @@ def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subproc
                 resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
             output, errors = process.communicate("services: {}", timeout=DEADLINE_S)
         except subprocess.TimeoutExpired:
-            remedy = "Check that every file that it names is a regular file."
-            raise UsageError(f"Compose did not read it in {DEADLINE_S} s", where=str(path), remedy=remedy) from None
+            remedy = "Check that every file it refers to is a regular file."
+            raise UsageError(
+                f"Compose did not finish reading the file within {DEADLINE_S} s", where=str(path), remedy=remedy
+            ) from None
         finally:
             process.kill()
     return subprocess.CompletedProcess(command, process.returncode, output, errors)
@@ -135,17 +140,24 @@ def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subproc
 def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[str]) -> UsageError:
     """Compose's complaint, without the values that it quotes from the environment."""
     if "remote resource is disabled" in output:
-        problem = "`include` or `extends` names a git repository or a registry, and Onethrone fetches no Compose files"
-        return UsageError(problem, where=str(path), remedy="Download that file, read it, and name it by its path.")
+        problem = (
+            "`include` or `extends` refers to a Git repository or a registry, but Onethrone does not download "
+            "Compose files"
+        )
+        return UsageError(
+            problem, where=str(path), remedy="Download the file yourself, review it, and refer to it by its local path."
+        )
     if "out of memory" in output or "cannot allocate memory" in output:
-        return UsageError("it is too large for Compose to read, or names a file that is", where=str(path))
+        return UsageError(
+            "Compose ran out of memory: this file, or a file that it refers to, is too large", where=str(path)
+        )
     text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
-    text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1it is no valid NAME=VALUE", text)
-    remedy = f"It needs a value for {join_with_and(unset)}, in your environment or in .env." if unset else ""
+    text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1not a valid NAME=VALUE line", text)
+    remedy = f"Set {join_with_and(unset)} in your environment or in .env." if unset else ""
     if re.search(r"(?m):  additional properties .* not allowed", text):  # at the top level, as in Compose's version 1
-        remedy = "If these are services, indent them below a line `services:`."
+        remedy = "If these keys are services, indent them under a `services:` line."
     if match := re.search(r"undefined (network|volume|secret|config) ", text):
         remedy = f"Correct that name, or declare it under `{match[1]}s:` at the top level."
     private = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, ())}
     mask = Mask(text for texts in secrets.to_mask(private, {}, str(path)).values() for text in texts)
-    return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)
+    return UsageError(f"Compose rejected the file: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

@@ -126,7 +126,7 @@ def read(path: Path) -> Copy | None:
     trees: dict[str, mounts.Tree] = {}
     for number, (source, modes) in enumerate(header.mounts.items(), 1):
         if "." not in modes or any(name.startswith("/") or ".." in name.split("/") or "\0" in name for name in modes):
-            raise UsageError(f"the list of the files of {source} is damaged", where=str(path))
+            raise UsageError(f"the file list for the mount {source} is corrupted", where=str(path))
         trees[source] = {name: _file(path, _file_name(number, source, name), mode) for name, mode in modes.items()}
     return Copy(document, header, trees)
 
@@ -139,7 +139,7 @@ def _file(copy: Path, name: str, mode: int) -> File:
         with files.open_below(folder_of(copy), name) as file:
             return File(mode, file.read(mounts.BYTES_MAX))
     except OSError as error:
-        raise UsageError(f"it cannot be read: {error.strerror}", where=str(folder_of(copy) / name)) from None
+        raise UsageError(f"cannot read the file: {error.strerror}", where=str(folder_of(copy) / name)) from None
 
 
 def variables_in(folder: Path) -> dict[str, bool]:
@@ -164,7 +164,7 @@ def listing(path: Path) -> list[str] | None:
         return None
     lines = [f"service {name}: {line}" for name in model.services for line in _service_lines(model, name, header)]
     if header.variables:
-        lines += [f"takes {join_with_and(header.variables)} from your environment, or else from {header.origin}"]
+        lines += [f"reads {join_with_and(header.variables)} from your environment, or else from {header.origin}"]
     return lines
 
 
@@ -192,8 +192,8 @@ def _service_lines(model: Model, name: str, header: Header) -> Iterator[str]:
     yield from (f"environment {key} = {value}" for key, value in entry.environment.items())
     for _, mount, content in model.mounts_of(name):
         if content.file and content.file.replace("$$", "$") in header.mounts:
-            yield f"gets the run's copy of {content.file} at {mount.target}"
+            yield f"mounts the run's copy of {content.file} at {mount.target}"
         elif content.file:
-            yield f"READS {content.file} OF THIS MACHINE, and gets a copy at {mount.target}"
+            yield f"READS {content.file} FROM THIS MACHINE, and mounts a copy at {mount.target}"
         elif content.content or content.environment:
-            yield f"gets this text at {mount.target}: {content.content or f'${{{content.environment}}}'}"
+            yield f"mounts this text at {mount.target}: {content.content or f'${{{content.environment}}}'}"

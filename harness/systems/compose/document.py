@@ -34,8 +34,10 @@ from onethrone.nemesis.formatting import join_names
 TEMPLATE = Path(__file__).with_name("template.toml")
 JOB_LINES = 12
 """How many lines of a failed set-up job an error quotes."""
-_BUFFERED = " Your servers may buffer their output, since they have no terminal; for Python, set PYTHONUNBUFFERED=1."
-_SEVERAL = "# There may be several clusters, and a run tests only one. Uncomment the one that you mean."
+_BUFFERED = (
+    " Your servers may be buffering their output because they have no terminal. For Python, set PYTHONUNBUFFERED=1."
+)
+_SEVERAL = "# The file may contain several clusters, but a run tests only one. Uncomment the cluster to test."
 
 
 class Recognized(msgspec.Struct, frozen=True):
@@ -161,39 +163,48 @@ class _FirstBoot(NamedTuple):
         """How a remedy begins that needs a system file."""
         if not notation.is_compose_file(self.path):
             return "In this file,"
-        return f"Run `onethrone system init --from {shlex.quote(_shown(self.path))}`, and in that file"
+        return (
+            f"Create a system file with `onethrone system init --from {shlex.quote(_shown(self.path))}`. In that file,"
+        )
 
     def _error(self, problem: str, remedy: str, samples: Iterable[str] = ()) -> UsageError:
         failures = (_failure(self.logs[name]) for name in self.exited)
         if self.timeout is None:
             return UsageError("\n".join([problem, *failures, *samples]), where=_shown(self.path), remedy=remedy)
-        headline = f"the cluster did not come up within {self.timeout.waited_s:g} s: so far, {problem}"
+        headline = f"the cluster did not come up within {self.timeout.waited_s:g} s; so far, {problem}"
         return UsageError(
             "\n".join([headline, *failures, *samples, *self.timeout.details]),
             where=_shown(self.path),
-            remedy=joined("\n  ", [self.timeout.advice, f"If the servers are up: {remedy}"]),
+            remedy=joined("\n  ", [self.timeout.advice, f"If the servers are already up: {remedy}"]),
         )
 
     def _samples(self, names: Iterable[str]) -> list[str]:
         return [f"{name} logs: {_sample(self.logs[name])}" for name in names if name not in self.exited]
 
     def only_coordinators(self, tier: Tier) -> UsageError:
-        hint = f'{self._in_file} list them as `members`, and add system = "{tier.format.name}"'
-        return self._error(
-            f"{tier} only decides the failover of other servers, and a run tests those",
-            "Remove `members` and `init`." if self.file.members else f"Their logs show no start. If they run: {hint}.",
-        )
+        if self.file.members:
+            remedy = "Remove `members` and `init`."
+        else:
+            remedy = (
+                "No log shows a database server starting. If the database servers do run, name them yourself. "
+                f'{self._in_file} list them in `members`, and add system = "{tier.format.name}".'
+            )
+        problem = f"{tier} only coordinates failover, and a run tests the database servers that it monitors"
+        return self._error(problem, remedy)
 
     def no_cluster(self, tier: Tier | None) -> UsageError:
         if tier:
             seen = "; ".join(map(str, recognition.tiers(self.logs)))
-            problem = f"a cluster needs {tier.members_min} members, and the logs show only {seen}"
+            problem = f"a cluster needs at least {tier.members_min} members, but the logs show only {seen}"
         elif silent := recognition.by_format(self.logs.values()):
-            problem = f"the logs show {silent[0]}, but no election; a command may have to make them a cluster first"
+            problem = f"the logs show {silent[0]}, but no election; the cluster may need to be initialized first"
         else:
-            problem = "the services' logs show no election of a system that Onethrone knows"
-        remedy = f"{self._in_file} fill in `members` and [patterns], or `init` if a command has to form the cluster."
-        remedy += " But first see why a service exited." if self.exited else ""
+            problem = "Onethrone did not recognize a leader election in any service's log"
+        remedy = (
+            f"{self._in_file} fill in `members` and [patterns], or set `init` if the cluster has to be initialized by "
+            "a command."
+        )
+        remedy += " But first find out why a service exited." if self.exited else ""
         remedy += "" if any(log.lines for log in self.logs.values()) else _BUFFERED
         return self._error(problem, remedy, self._samples(self.logs))
 
@@ -202,10 +213,10 @@ class _FirstBoot(NamedTuple):
         releases = join_names([f"{oldest.product} {oldest.version} or later" for oldest in declared])
         remedy = f"Onethrone needs {releases}. " if declared else ""
         remedy += (
-            f'To test without the settings, and without built-in clients: {self._in_file} add convergence = "30s", '
-            "or your own bound, under [guarantees]."
+            f"You can also test without these settings and without the built-in clients. {self._in_file} add "
+            'convergence = "30s" (or your own failover deadline) to [guarantees].'
         )
-        return self._error(f"no failover could be judged, because {keys.assumed.no_deadlines}", remedy)
+        return self._error(f"failovers cannot be checked, because {keys.assumed.no_deadlines}", remedy)
 
     def require_all_members(self, tier: Tier) -> None:
         """Raises UsageError."""
@@ -213,14 +224,14 @@ class _FirstBoot(NamedTuple):
             logs = [self.logs[name] for name in late if name not in self.exited]
             raise self._error(
                 f"the logs show {tier}, but the database on {join_names(late)} never came up",
-                f"See why it does not start. Or, to test {tier.format.title} alone: "
-                f"{self._in_file} list its `members`.",
+                f"Find out why the database does not start. You can also test {tier.format.title} on its own. "
+                f"{self._in_file} list its services in `members`.",
                 [f"{log.name} logs: {exit_reason(log.lines) or _sample(log)}" for log in logs],
             )
         if missing := missing_members(self.file, tier, self.logs, self.services):
             raise self._error(
-                f"the logs show {tier}; {join_names(missing)} may belong to it, but logged no role",
-                f"{self._in_file} list the `members`: all services that vote, and no others.",
+                f"the logs show {tier}; {join_names(missing)} may also belong to this cluster, but never logged a role",
+                f"{self._in_file} list all voting services, and no others, in `members`.",
                 self._samples(missing),
             )
 
@@ -230,16 +241,18 @@ class _FirstBoot(NamedTuple):
             return
         if len(tier.leaders) > 1 and not recognition.is_sharded(tier.format):
             raise UsageError(
-                f"{join_names(tier.leaders)} all lead, so they may be several clusters of {tier.format.title}",
+                f"there are several leaders ({join_names(tier.leaders)}), so the file may contain several "
+                f"{tier.format.title} clusters",
                 where=_shown(self.path),
-                remedy=f"{self._in_file} list the `members` of one cluster.",
+                remedy=f"{self._in_file} list the services of one cluster in `members`.",
             )
         servers = [one for one in self.services if one.name not in completed or self.logs[one.name].format]
         if others := recognition.other_clusters(tier, self.logs, [] if self.file.system else servers):
             choices = [_describe_choice(*cluster) for cluster in {str(tier): tier.members, **others}.items()]
             raise self._error(
-                "\n".join(["the file seems to have several clusters, and a run tests only one", *choices]),
-                f"{self._in_file} set `members` to the one that you mean. No fault will hit the other services.",
+                "\n".join(["the file seems to contain several clusters, but a run tests only one", *choices]),
+                f"{self._in_file} set `members` to the cluster that you want to test. No faults are injected into the "
+                "other services.",
                 self._samples(names[0] for names in others.values() if not self.logs[names[0]].role),
             )
 
@@ -264,10 +277,15 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable
     """What to add to the file, given what the tier's servers have shown."""
     old = old_server(logs, tier.members)
     notes = list(dict.fromkeys([*(old.warnings if old else ()), *assumed.notes]))
-    notes += [f"{log.name} only observes, so no default fault hits it" for log in tier.observers]
-    notes += [f"{name} leads alone, and is no member: it names none, and none names it" for name in tier.standalone]
+    notes += [f"{log.name} is an observer, so the default faults do not target it" for log in tier.observers]
     notes += [
-        f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
+        f"{name} is treated as a standalone server: it is its own leader, and it and the members do not refer to each "
+        "other"
+        for name in tier.standalone
+    ]
+    notes += [
+        f"the file also contains {other}; to test that cluster, use a system file with members = "
+        f"{json.dumps(other.members)}"
         for other in recognition.tiers(logs)
         if len(other.voters) >= other.members_min and not set(other.members) & {*tier.members, *tier.coordinators}
     ]
@@ -286,8 +304,12 @@ def require_coordinators(
     """
     is_alone = recognition.decided_by(tier.format) and keys.assumed.no_deadlines and not keys.assumed.coordinators
     if is_alone and (exited or len(keys.members) < guess.MEMBERS_MIN):
-        problem = f"the logs show {tier}, but nothing that decides its failover: {keys.assumed.no_deadlines}"
-        remedy = "See why a service exited." if exited else "Add the services that do, or see why they do not start."
+        problem = f"the logs show {tier}, but no service that manages its failover: {keys.assumed.no_deadlines}"
+        remedy = (
+            "Find out why a service exited."
+            if exited
+            else "Add the services that manage failover, or find out why they do not start."
+        )
         others = [log for name, log in logs.items() if log.lines and name not in (*keys.members, *exited)]
         lines = [*(_failure(logs[name]) for name in exited), *(f"{log.name} logs: {_sample(log)}" for log in others)]
         raise UsageError("\n".join([problem, *lines]), where=_shown(path), remedy=remedy)
@@ -330,27 +352,29 @@ def blaming_old_releases(logs: Mapping[str, ServiceLog]) -> Iterator[None]:
 
 def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:
     """The error for servers that wait to be made a cluster, if we cannot do that."""
+    why = why or "Onethrone has no built-in way to do it"
     return UsageError(
-        f"{tier} waits to be made a cluster, and nothing in the file does that; {why or 'there is no standard way'}",
+        f"{tier} has not been initialized as a cluster, and no service in the file initializes it; {why}",
         where=_shown(path),
-        remedy="Add a service that forms it. Or write a system file (`onethrone system init --from COMPOSE_FILE`), "
-        "list the `members` in it, and give `init` the command that you run by hand.",
+        remedy="Add a service that initializes the cluster. Or create a system file with `onethrone system init "
+        "--from COMPOSE_FILE`, fill in `members`, and set `init` to the command that you normally run by "
+        "hand.",
     )
 
 
 def setup_error(tier: Tier, path: Path, outcomes: Mapping[str, str], logs: Mapping[str, ServiceLog]) -> UsageError:
     """The error for servers that are no cluster, although the file has set-up jobs.  `outcomes` says how each ended."""
-    lines = [f"the set-up failed: the servers of {tier} have not formed a cluster"]
+    lines = [f"cluster setup failed: {tier} did not form a cluster"]
     for name, outcome in outcomes.items():
         last_lines = [line for line in logs[name].lines if line.strip()][-JOB_LINES:]
-        output = "Its last lines:" if last_lines else "It logged nothing."
-        lines.append(f"  {name} looks like the service that should form it, and {outcome}. {output}")
+        output = "The end of its log:" if last_lines else "It logged nothing."
+        lines.append(f"  {name} seems to be the service that initializes the cluster, and it {outcome}. {output}")
         lines += [f"    {printable(line)[:300]}" for line in last_lines]
     return UsageError(
         "\n".join(lines),
         where=_shown(path),
-        remedy="No fault was injected. Repair that service. If you form the cluster by hand, leave the service out "
-        "with `profiles: [unused]`.",
+        remedy="No fault was injected. Fix that service. If you normally initialize the cluster by hand, disable "
+        "the service with `profiles: [unused]`.",
     )
 
 
@@ -401,7 +425,7 @@ def completed(path: Path, keys: Recognized | None, compose: Path | None = None) 
     try:
         return (heading + tomli_w.dumps(document | added, multiline_strings=True)).encode()
     except UnicodeEncodeError:
-        raise UsageError("its path must be text in UTF-8", where=repr(str(path))) from None
+        raise UsageError("the path is not valid UTF-8", where=repr(str(path))) from None
 
 
 def propose(
@@ -431,14 +455,15 @@ def propose(
                 file.write(text)
                 break
         except OSError as error:
-            raise UsageError(f"{target} cannot be written: {error.strerror}. It would be:\n{text}") from None
+            raise UsageError(f"cannot write {target}: {error.strerror}. Its content would have been:\n{text}") from None
     settings = [word for name, value in variables.items() for word in ("--set", f"{name}={value}")]
     names = join_names([one.name for one in trial.members.values()])
     raise UsageError(
-        "\n".join([f"{names} are no system that Onethrone knows, so nothing was judged yet.", *findings]),
+        "\n".join([f"Onethrone does not recognize the system on {names}, so nothing has been checked yet.", *findings]),
         where=_shown(path),
-        remedy=f"Onethrone wrote {_shown(target)} with what it guessed from their logs. Check it, then run:\n"
-        f"    {shlex.join(['onethrone', 'run', '--system', _shown(target), *settings, *options])}",
+        remedy=f"Onethrone guessed a system file from their logs and saved it as {_shown(target)}. Review it, "
+        "then run:\n    "
+        f"{shlex.join(['onethrone', 'run', '--system', _shown(target), *settings, *options])}",
     )
 
 
@@ -456,7 +481,9 @@ def to_fill_in(compose: Path, path: Path, known: list[str]) -> tuple[bytes, int]
         "THIS_FILE": shlex.quote(path.name),
         "THE_COMPOSE_FILE": json.dumps(os.path.relpath(compose.absolute(), path.absolute().parent)),
         "THE_MEMBERS": _SEVERAL + choices if others else f"members = {json.dumps(members)}",
-        "THE_SOURCE": "The first boot found them" if known else "This is a guess from their images and names",
+        "THE_SOURCE": "They were detected when the services first booted"
+        if known
+        else "They were guessed from images and names",
         "THE_OTHERS": ", ".join(guess.in_order(project.services.keys() - members)) or "none",
         "THE_HOSTS": f"lab:{len(members)}",
     }

@@ -69,13 +69,13 @@ def read(path: Path, settings: Mapping[str, str] | None = None) -> Project:
     try:
         changed_ns = path.stat().st_mtime_ns
     except (OSError, ValueError) as error:
-        raise UsageError(f"it cannot be read: {getattr(error, 'strerror', error)}", where=str(path)) from None
+        raise UsageError(f"cannot read the file: {getattr(error, 'strerror', error)}", where=str(path)) from None
     try:
         return _read(
             Path(os.path.abspath(path)), tuple((settings or {}).items()), changed_ns, frozenset(os.environ.items())
         )
     except RecursionError:
-        raise UsageError("its values are nested too deeply", where=str(path)) from None
+        raise UsageError("the file's values are nested too deeply", where=str(path)) from None
 
 
 def hand_down(project: Project) -> None:
@@ -179,20 +179,29 @@ def _content(
 
 
 def _assumptions(whole: Model, written: Mapping[str, Any], missing: Sequence[str]) -> Iterator[str]:
-    yield from (f"{source} does not exist, so the lab has an empty folder in its place" for source in missing)
+    yield from (f"{source} does not exist, so an empty folder is mounted instead" for source in missing)
     if len(nodes := {entry.node for entry in whole.services.values()} - {""}) > 1:
-        yield f"`deploy.placement` names {len(nodes)} machines, and each has its own volumes and folders, as in a swarm"
+        yield (
+            f"`deploy.placement` names {len(nodes)} nodes, so each node gets its own volumes and folders, as in "
+            "Docker Swarm"
+        )
     if idle := [name for name in written.get("services", ()) if name not in whole.services]:
-        yield f"no active profile has {join_with_and(idle)}; COMPOSE_PROFILES selects profiles"
+        yield f"skipping {join_with_and(idle)} (not in an active profile); use COMPOSE_PROFILES to select profiles"
     if len({frozenset(entry.networks) for entry in whole.services.values()}) > 1:
-        yield "all services are on one network, so they can reach more than their `networks` allow"
+        yield "all services share one network, so `networks` does not isolate them from each other"
     for name, entry in whole.services.items():
         if entry.healthcheck and not (entry.healthcheck.test or entry.healthcheck.disable):
-            yield f"`healthcheck` of {name} is ignored: it has no `test`, so the image's check keeps its own times"
+            yield (
+                f"the `healthcheck` of {name} is ignored because it has no `test`; the image's health check keeps "
+                "its own timing"
+            )
     if any(entry.init for entry in whole.services.values()) and not tools.container_init():
-        yield "`init` is ignored, because this machine has no docker-init; to get one, run: apt-get install tini"
+        yield (
+            "`init` is ignored because docker-init is not installed on this machine; to install it, run: apt-get "
+            "install tini"
+        )
     if built := dict.fromkeys(whole.image_of(name) for name, entry in whole.services.items() if entry.build):
-        yield f"nothing is built: {join_with_and(list(built))} must exist already"
+        yield f"`build:` is skipped, so {join_with_and(list(built))} must already be built"
 
 
 # ---- refusals --------------------------------------------------------------------------------------------------------
@@ -206,15 +215,19 @@ def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) ->
     except msgspec.ValidationError as error:
         raise UsageError(f"Onethrone cannot use this value: {error}", where=str(path)) from None
     except AttributeError:  # `config` prints tables where `findings` expects them, but a copy may hold anything
-        raise UsageError("its `volumes` are no tables", where=str(path)) from None
+        raise UsageError("the entries of `volumes` must be mappings", where=str(path)) from None
     _refuse(path, [*refused, *_mount_problems(whole, saved), *_name_problems(whole)])
     containers = [own for name in whole.services for own in whole.containers_of(name)]
     if not 0 < len(containers) <= model.SERVICES_MAX:
         remedy = "" if containers else "If its services have `profiles`, set COMPOSE_PROFILES."
-        problem = f"it has {len(containers)} containers to run, and a lab takes 1 to {model.SERVICES_MAX}"
+        problem = (
+            f"the file defines {len(containers)} containers to run, but Onethrone supports 1 to {model.SERVICES_MAX}"
+        )
         raise UsageError(problem, where=str(path), remedy=remedy)
     if "\\u0000" in json.dumps(resolved).replace("\\\\", ""):
-        raise UsageError("it contains a null character, which no command or path can", where=str(path))
+        raise UsageError(
+            "the file contains a null character, which is not allowed in commands or paths", where=str(path)
+        )
     return whole
 
 
@@ -233,9 +246,12 @@ def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[NotedKey]:
                 continue
             elif not (reason := mounts.refusal(source)) and not os.path.exists(source):
                 if saved:
-                    reason, remedy = "the run has no copy of it", "Put it there, or correct its path in this file."
+                    reason, remedy = (
+                        "the run does not include a copy of this path",
+                        "Restore it at that path, or correct the path in this file.",
+                    )
                 elif key != "volumes" or os.path.islink(source):
-                    reason, remedy = "there is no such file", "Create it."
+                    reason, remedy = "the file does not exist", "Create it."
             if reason:
                 yield NotedKey(f"service {name}", f"{key}: {source}", Rule("refused", reason, remedy))
 
@@ -244,10 +260,14 @@ def _name_problems(whole: Model) -> Iterator[NotedKey]:
     for name in whole.services:
         for alias in dict.fromkeys(filter(None, whole.aliases_of(name, 1))):
             if not _DNS_NAME.fullmatch(alias):
-                rule = Rule("refused", "it is not a valid host name", "Use only letters, digits, dots and hyphens.")
+                rule = Rule("refused", "this is not a valid host name", "Use only letters, digits, dots and hyphens.")
                 yield NotedKey(f"service {name}", f"the name {alias!r}", rule)
         for own in set(whole.containers_of(name)) & whole.services.keys() - {name}:
-            yield NotedKey(f"service {own}", "", Rule("refused", f"a replica of {name} has this name", "Rename it."))
+            yield NotedKey(
+                f"service {own}",
+                "",
+                Rule("refused", f"a replica of {name} already has this name", "Rename the service."),
+            )
 
 
 def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterator[NotedKey]:
@@ -259,8 +279,8 @@ def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterato
     for name, entry in whole.services.items():
         for address in entry.addresses:
             if ":" in address and re.search(rb"%s(?![\da-f])" % re.escape(address.encode()), text):
-                reason = "a command, a variable or a mounted file relies on it, but the lab has only IPv4"
-                rule = Rule("refused", reason, f"Write the name {name} there, or 0.0.0.0 where a server listens.")
+                reason = "a command, a variable or a mounted file uses this address, but the lab only supports IPv4"
+                rule = Rule("refused", reason, f"Use the name {name} instead, or 0.0.0.0 for a listen address.")
                 yield NotedKey(f"service {name}", f"networks: the static address {address}", rule)
 
 
@@ -287,8 +307,8 @@ def _secrets_for(header: Header, path: Path) -> dict[str, str]:
     known = _known_secrets(header)
     if missing := [name for name in header.variables if name not in known]:
         raise UsageError(
-            f"this copy leaves its secrets out, and needs {join_with_and(missing)}",
+            f"secrets are not saved in this copy of the Compose file, so it needs {join_with_and(missing)}",
             where=str(path),
-            remedy="Set each in your environment. This file shows where it is used.",
+            remedy="Set each of these variables in your environment. The file shows where they are used.",
         )
     return {name: known[name] for name in header.variables}

@@ -59,39 +59,40 @@ TABLE: tuple[tuple[str, Rule], ...] = (
     (
         "mem_limit memswap_limit cpus cpuset cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period "
         "cpu_rt_runtime pids_limit blkio_config storage_opt deploy.resources.limits",
-        Rule("noted", "a lab sets no limits on resources"),
+        Rule("noted", "the lab does not enforce resource limits"),
     ),
     (
         " ".join(f"cap_add={name}" for name in _DANGEROUS.split()),
         Rule("refused", "with this capability, a container could undo faults or reach your machine"),
     ),
-    ("cap_add=*", Rule("noted", "a lab does not grant this capability")),
+    ("cap_add=*", Rule("noted", "the lab does not grant this capability")),
     ("security_opt=*", Rule("noted", "every container gets the same seccomp filter, and no AppArmor or SELinux")),
-    ("sysctls", Rule("noted", "a lab sets only the sysctls net.ipv4.* and net.core.*")),
-    ("tty stdin_open", Rule("noted", "a container has no terminal and no input")),
-    ("platform", Rule("noted", "images are fetched for this machine's architecture")),
-    ("pull_policy", Rule("noted", "an image is fetched once, and then cached")),
+    ("sysctls", Rule("noted", "the lab only applies the sysctls net.ipv4.* and net.core.*")),
+    ("tty stdin_open", Rule("noted", "containers run without a terminal and without stdin")),
+    ("platform", Rule("noted", "images are pulled for this machine's architecture")),
+    ("pull_policy", Rule("noted", "each image is pulled once, and then cached")),
     (
         "stop_grace_period pre_stop deploy.restart_policy",
-        Rule("noted", "Onethrone decides how servers stop, and when they start again"),
+        Rule("noted", "Onethrone controls how servers are stopped and when they are restarted"),
     ),
-    ("deploy.mode", Rule("noted", "the service runs once, unless it has replicas")),
-    ("dns dns_opt dns_search", Rule("noted", "containers use the lab's resolver")),
-    ("external_links", Rule("noted", "only names that stand for services resolve")),
+    ("deploy.mode", Rule("noted", "the service runs as one container, unless it sets `replicas`")),
+    ("dns dns_opt dns_search", Rule("noted", "containers use the lab's DNS resolver")),
+    ("external_links", Rule("noted", "only the names of the file's own services resolve")),
     (
         "networks.ipv6_address networks.link_local_ips networks.mac_address mac_address networks.interface_name",
-        Rule("noted", "each host of the lab has one interface, with IPv4"),
+        Rule("noted", "each lab host has a single, IPv4-only network interface"),
     ),
     (
         "/volumes.external /volumes.driver /volumes.driver_opts",
-        Rule("noted", "a run gets a new volume, and never reads or writes yours"),
+        Rule("noted", "each run gets a fresh volume, and never touches your existing volumes"),
     ),
     ("privileged", Rule("refused", "a privileged container could take over your machine")),
     (
         "network_mode=host",
         Rule(
             "refused",
-            "faults need a network between the services, and your machine's is off limits",
+            "network faults need a separate network between the services, and Onethrone does not touch your "
+            "machine's network",
             "Remove it, and let the services reach each other by name instead of localhost.",
         ),
     ),
@@ -99,27 +100,31 @@ TABLE: tuple[tuple[str, Rule], ...] = (
         "network_mode",
         Rule(
             "refused",
-            "each service gets a host of its own, on the lab's network",
+            "each service runs on its own host in the lab's network",
             "Remove it, and let the services reach each other by name.",
         ),
     ),
     (
         "pid ipc uts userns_mode cgroup",
-        Rule("refused", "a container shares no namespace with your machine or with another service"),
+        Rule("refused", "containers cannot share a namespace with your machine or with another service"),
     ),
     (
         "devices device_cgroup_rules gpus deploy.resources.reservations",
-        Rule("refused", "containers get no devices of your machine"),
+        Rule("refused", "containers cannot access your machine's devices"),
     ),
-    ("use_api_socket", Rule("refused", "the engine's socket gives full control of your machine")),
-    ("runtime credential_spec", Rule("refused", "containers run with crun, on Linux")),
+    ("use_api_socket", Rule("refused", "the container engine's socket gives full control of your machine")),
+    ("runtime credential_spec", Rule("refused", "containers always run with crun, on Linux")),
     (
         "provider models",
         Rule("refused", "it would run a program outside the lab", "Replace it with a service that has an image."),
     ),
     (
         "pre_start post_start",
-        Rule("refused", "hooks do not run", "Move the command into the entrypoint, or into a set-up service."),
+        Rule(
+            "refused",
+            "lifecycle hooks are not supported",
+            "Move the command into the entrypoint, or into a separate setup service.",
+        ),
     ),
     (
         "volumes_from volumes.type volumes.image volumes.volume.subpath",
@@ -132,7 +137,11 @@ TABLE: tuple[tuple[str, Rule], ...] = (
     (
         "/secrets.external /secrets.driver /secrets.driver_opts /secrets.template_driver /configs.external "
         "/configs.template_driver",
-        Rule("refused", "there is no engine to supply its content", "Use `file` or `environment` instead."),
+        Rule(
+            "refused",
+            "there is no container engine that could supply its content",
+            "Use `file` or `environment` instead.",
+        ),
     ),
 )
 """Keys of a service, and with a `/` those of the top level."""
@@ -179,7 +188,7 @@ def notes(ignored: list[NotedKey]) -> list[str]:
     owners: dict[tuple[str, str], list[str]] = {}
     for finding in ignored:
         owners.setdefault((finding.key, finding.rule.reason), []).append(finding.owner.partition(" ")[2])
-    return [f"`{key}` of {join_with_and(names)} is ignored: {reason}" for (key, reason), names in owners.items()]
+    return [f"`{key}` is ignored for {join_with_and(names)}: {reason}" for (key, reason), names in owners.items()]
 
 
 def _leaves(key: str, value: Any) -> Iterator[tuple[str, Any]]:

@@ -38,7 +38,7 @@ Servers = Mapping[str, RunningServer]
 Login = Mapping[str, str]
 """What a client sends to log in, in the words of its system."""
 
-LOCKED = "its servers need TLS, or a password that is not in the Compose file"
+LOCKED = "the servers require TLS, or a password that is not in the Compose file"
 LOGINS_MAX = 8
 """Maximum number of logins that are tried."""
 FILES_MAX = 32
@@ -120,11 +120,14 @@ def text_of(one: Service) -> str:
 def inspect(system: str, servers: Servers, services: Iterable[Service] = ()) -> AssumedTable:
     """What the members and observers of one cluster show.  A server that cannot be read leaves the bounds unknown."""
     if (read := of(system).inspect) is None:
-        return unknown("Onethrone has no formula for this system's timeouts", "Onethrone has no client for it")
+        return unknown(
+            "Onethrone cannot derive deadlines from this system's timeouts",
+            "Onethrone has no built-in client for this system",
+        )
     try:
         return read(servers, logins(system, services))
     except (UsageError, HostError) as error:
-        why = f"its configuration could not be read ({str(error.message).splitlines()[0]})"
+        why = f"the servers' configuration could not be read ({str(error.message).splitlines()[0]})"
         return AssumedTable(no_deadlines=why, no_clients=why, unreadable=True)
 
 

@@ -37,7 +37,7 @@ from onethrone.harness.systems.reports import (
 from onethrone.harness.systems.toml_system.log import WHEN_READ, PatternLogParser
 from onethrone.harness.systems.toml_system.names import NameIndex
 
-RESTARTED_INSIDE = "(something in its container has started it again)"
+RESTARTED_INSIDE = "(the server was restarted from inside its container)"
 
 
 class MemberNames(NameIndex):

@@ -38,14 +38,14 @@ def refusal(source: str) -> str:
         paths.append(Path(os.path.realpath(source)))
     for path in paths:
         if path.name.endswith(".sock") or any(map(path.is_relative_to, _ENGINES)):
-            return "a socket or the files of a container engine give full control of your machine"
+            return "access to a socket or to a container engine's files could give full control of your machine"
         if any(map(path.is_relative_to, _KERNEL)):
-            return "containers get no devices or kernel files of your machine"
+            return "your machine's devices and kernel files cannot be mounted"
         if path == path.parent or str(path) in _SYSTEM.split() or path.parent == Path("/run/user"):
-            return "containers get no copy of your machine's system folders"
+            return "your machine's system folders cannot be mounted"
         is_home = path.parent == Path("/home") and os.path.lexists(path)
         if home.is_relative_to(path) or is_home or path in map(home.joinpath, _PRIVATE):
-            return "containers get no copy of a home folder, or of the keys in it"
+            return "a home folder, or a folder with keys in it, cannot be mounted"
     if os.path.exists(source) and not (os.path.isfile(source) or os.path.isdir(source)):
         return "only files and folders can be copied into a container"
     return ""

@@ -55,8 +55,8 @@ QUOTED = 2
 _KEYS = ("leads", "follows", "no_leader", "steps_down", "epoch", "alias")
 _UNCAPTURED = "{}"
 _HEADING = """\
-# Onethrone guessed this file from what your servers logged while it killed and restarted them.
-# Check it before you trust a verdict. docs/compose.md describes the keys.
+# Onethrone generated this file from what your servers logged while it killed and restarted them.
+# The values are guesses, so review them before you trust a verdict. docs/compose.md describes the keys.
 #"""
 
 
@@ -354,7 +354,7 @@ def system_file(trial: Trial, keys: Document, *, has_reader: bool = False) -> tu
         *([f"The slowest failover took {slowest_s:.1f} s."] if slowest_s else []),
         *_missed_failovers(trial)[:1],
     ]
-    findings += [] if is_consistent else ["These patterns misread a part of what happened, so check them with care."]
+    findings += [] if is_consistent else ["These patterns misread some of the events, so review them carefully."]
     own = {"members": [one.name for one in trial.members.values()], "detect_s": max(1, math.ceil(slowest_s))}
     own |= {} if identity == "{host}" else {"id": identity}
     rest = {key: value for key, value in keys.items() if key not in ("guarantees", "patterns")}
@@ -366,17 +366,21 @@ def system_file(trial: Trial, keys: Document, *, has_reader: bool = False) -> tu
     deadline_s = (
         max(DEADLINE_MIN_S, 5 * math.ceil(DEADLINE_FACTOR * slowest_s / 5)) if slowest_s else UNMEASURED_DEADLINE_S
     )
-    source = f"at least {DEADLINE_FACTOR} times the slowest failover" if slowest_s else "only a default"
-    lines += ["[guarantees]", f"# The bound of convergence is {source}. Replace it with what your timeouts promise."]
-    lines += [] if has_epochs else ["# To claim unique-leader, log the term in the line of `leads`, and capture it."]
+    source = f"at least {DEADLINE_FACTOR} times the slowest failover" if slowest_s else "just a default"
+    lines += ["[guarantees]", f"# The failover deadline (convergence) is {source}. Adjust it to match your timeouts."]
+    lines += (
+        []
+        if has_epochs
+        else ["# To check unique-leader, log the term in the line that `leads` matches, and capture it."]
+    )
     guarantees = ({"unique-leader": "always"} if patterns and has_epochs else {}) | {"convergence": f"{deadline_s}s"}
     return "\n".join([*lines, tomli_w.dumps(guarantees | keys.get("guarantees", {}))]), findings
 
 
 def _missed_failovers(trial: Trial) -> list[str]:
-    leaders, done = trial.leaders(), {"kill": "killed", "isolate": "cut off"}
+    leaders, done = trial.leaders(), {"kill": "killed", "isolate": "isolated"}
     return [
-        f"After the leader {step.member} was {done[step.action]}, no other member logged that it leads."
+        f"After the leader {step.member} was {done[step.action]}, no other member logged that it became leader."
         for step, before, after in zip(trial.steps[1:], leaders, leaders[1:], strict=False)
         if step.away and step.away == before and not after
     ]

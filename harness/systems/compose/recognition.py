@@ -224,7 +224,7 @@ def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collect
     own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too
     for names in [] if decided_by(tier.format) else guess.replicas(services, own):
         if not any({*names} & {*members} for members in clusters.values()):
-            clusters[f"{join_names(names)}, which look like copies of one server"] = names
+            clusters[f"{join_names(names)}, which look like replicas of the same server"] = names
     return clusters
 
 

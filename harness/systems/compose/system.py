@@ -120,7 +120,9 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
         member_hosts = tuple(map(services.host_of, members_of(file, project)))
         _has_own_patterns = bool(own.sources("leads"))
-        _deadline_sources = dict.fromkeys(file.guarantees.keys() - own.guarantees.keys(), "from the servers' timeouts")
+        _deadline_sources = dict.fromkeys(
+            file.guarantees.keys() - own.guarantees.keys(), "derived from the servers' timeouts"
+        )
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
@@ -150,18 +152,28 @@ def project_of(file: SystemFile, path: Path) -> Project:
 def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
     for name in file.members:
         if name not in project.services:
-            yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
+            yield Problem(
+                "", "members", f"the Compose file has no service {name!r} (available: {', '.join(project.services)})"
+            )
     if 0 < len(file.members) < _members_min(file):
-        yield Problem("", "members", f"needs at least {_members_min(file)} services, or no failure can be tolerated")
+        yield Problem(
+            "",
+            "members",
+            f"must list at least {_members_min(file)} services; a smaller cluster cannot tolerate any failure",
+        )
     described = file.assumed and described_by(file, file.system)
     for key, value in file.assumed.settings.items() if file.assumed else ():
         if described and not in_force.fits(type(described.settings.get(key)), value):
-            yield Problem("assumed.settings", key, "needs a number, a flag or a word, like that setting's default")
+            yield Problem(
+                "assumed.settings",
+                key,
+                "must be a number, a boolean or a single word, matching the type of the setting's default",
+            )
         elif not described and type(value) not in (int, float) and key not in ("flags", "config"):
-            yield Problem("assumed.settings", key, "needs a number")  # a text may name a program to fetch
+            yield Problem("assumed.settings", key, "must be a number")  # a text may name a program to fetch
     names = dict.fromkeys(each.name for each in formats()) if file.system else ()
     if file.system and file.system not in names:
-        yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
+        yield Problem("", "system", f"must be one of {', '.join(names)}, not {file.system!r}")
 
 
 def _members_min(file: SystemFile) -> int:
@@ -178,10 +190,10 @@ def members_of(file: SystemFile, project: Project) -> list[str]:
     members = list(file.members) or _database(file, every) or guess.members(every) or servers
     if len(members) < _members_min(file):
         raise UsageError(
-            f"an election needs at least {guess.MEMBERS_MIN} members, and there {'is' if len(members) == 1 else 'are'} "
-            f"only {plural(len(members), 'service')} that could be one",
+            f"a cluster needs at least {guess.MEMBERS_MIN} members, but only {plural(len(members), 'service')} "
+            "in this file could be a member",
             where=file.compose,
-            remedy="Give the Compose file of a whole cluster.",
+            remedy="Use a Compose file that defines the whole cluster.",
         )
     return members
 
@@ -286,16 +298,16 @@ class ComposeSystem(TomlSystem):
         members = members_of(file, project)
         if ensemble.spares:
             raise UsageError(
-                f"{Path(file.compose).name} has no service for a server that joins on a spare host",
-                remedy="Describe the system in a file with `start` and [membership] (docs/system-files.md).",
+                f"spare hosts cannot be used, because {Path(file.compose).name} has no service for a server that "
+                "joins later",
+                remedy="To test membership changes, write a system file with `start` and [membership] (see "
+                "docs/system-files.md).",
             )
         if ensemble.nodes and len(ensemble.nodes) != len(members):
             raise UsageError(
-                f"{Path(file.compose).name} has {len(members)} members ({join_names(members)}), and each needs one "
-                f"host, but there are {len(ensemble.nodes)}",
-                remedy=Message(
-                    "Leave out ", Option("hosts"), ", or give ", Option("hosts", f"lab:{len(members)}"), "."
-                ),
+                f"{Path(file.compose).name} has {len(members)} members ({join_names(members)}) and needs one host for "
+                f"each, but the run has {plural(len(ensemble.nodes), 'host')}",
+                remedy=Message("Leave out ", Option("hosts"), ", or use ", Option("hosts", f"lab:{len(members)}"), "."),
             )
         self._project, self._given, self._member_names = project, given, members
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
@@ -347,8 +359,8 @@ class ComposeSystem(TomlSystem):
 
     def _default_reports_from(self) -> str:
         if self.polls:
-            return "the members' logs, and that they answer requests for their status"
-        return "the level and the layout of the members' logs"
+            return "the members' logs, and whether the members answer status requests"
+        return "the members' log level and log format"
 
     def _replication(self) -> Replication | None:
         """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
@@ -387,7 +399,7 @@ class ComposeSystem(TomlSystem):
         logins = knowledge.logins(self._file.system, self._project.services.values())
         if self._assumed.login > len(logins):
             remedy = "Set the variables that the Compose file needs, or remove the table [assumed]."
-            raise UsageError("the Compose file no longer has the clients' password", where="[assumed]", remedy=remedy)
+            raise UsageError("the clients' password is no longer in the Compose file", where="[assumed]", remedy=remedy)
         return logins[self._assumed.login - 1]
 
     def _logged_in(self, clients: ClientSpec | None) -> ClientSpec | None:
@@ -416,13 +428,19 @@ class ComposeSystem(TomlSystem):
         if self._format is not None:
             lacking: set[Need] = {"disk", "restarts", "internals", "votes"}
             lacking.update([] if self._format.has_epochs else ["epochs"])
-            result = attached.only_reported(result, lacking, "the members' default log does not have the data for it")
+            result = attached.only_reported(
+                result, lacking, "the members do not log the necessary data at their default log level"
+            )
         if why := self._assumed.no_deadlines:
-            result = attached.only_reported(result, {"deadlines"}, f"no bound is known: {why}")
+            result = attached.only_reported(result, {"deadlines"}, f"no deadline is known, because {why}")
         if profile.clients is None:
-            result = attached.only_reported(result, {"clients"}, self._assumed.no_clients or "there are no [clients]")
+            result = attached.only_reported(
+                result, {"clients"}, self._assumed.no_clients or "the system file has no [clients]"
+            )
         if self._file.clients is not None:
-            result = attached.only_reported(result, {"appends"}, "the file does not claim it for its [clients]")
+            result = attached.only_reported(
+                result, {"appends"}, "the system file does not guarantee it for its [clients]"
+            )
         by_name = {spec.guarantee: spec for spec in result}
         sources = self._deadline_sources
         by_name |= {name: guarantees.spec_of(self._file, name, sources.get(name, "")) for name in self._file.guarantees}
@@ -439,26 +457,35 @@ class ComposeSystem(TomlSystem):
 
     def _assumptions(self, profile: Profile) -> Iterator[str]:
         file = self._file
-        how = "" if file.members else " (a guess from their images and names; `members` in a system file sets them)"
-        yield f"the members {'are' if file.members else 'may be'} {join_names(self._member_names)}{how}"
+        members = join_names(self._member_names)
+        if file.members:
+            yield f"the cluster members are {members}"
+        else:
+            yield (
+                f"the cluster members are probably {members} "
+                "(guessed from images and names; to choose them yourself, set `members` in a system file)"
+            )
         if needs_first_boot(file):
-            yield "the system, its members, its bounds and its promises are known after the first boot"
+            yield "the system, its members, deadlines and guarantees will be detected when the services first boot"
         elif self._format is not None:
             timeouts = [
                 f"{key} = {value}"
                 for key, value in self._assumed.settings.items()
                 if key.endswith(("_ms", "_s", "_limit", "_multiplier"))
             ]
-            system = f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
+            system = f"they run {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
             coordinators = [*self._assumed.coordinators]
-            yield f"{system}; their failover is decided on {join_names(coordinators)}" if coordinators else system
+            yield f"{system}; failover is coordinated by {join_names(coordinators)}" if coordinators else system
             for spec in profile.guarantees:
                 if spec.kind == "within" and spec.guarantee == "convergence":
-                    yield f"the bound of {spec.guarantee} is {spec.deadline_s:g} s ({spec.formula})"
+                    yield f"the failover deadline is {spec.deadline_s:g} s ({spec.formula})"
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
         if self._assumed.unformed:
-            yield "nothing in the file makes them a cluster, so Onethrone does that, in the standard way"
+            yield (
+                "no service in the file initializes the cluster, so Onethrone does it with the system's standard "
+                "commands"
+            )
         yield from self._assumed.notes
         yield from self._project.notes
 
@@ -501,7 +528,7 @@ class ComposeSystem(TomlSystem):
 
     def _unsupported_faults(self, has_container: bool) -> Mapping[str, str]:
         is_static = any(one.container.addresses for one in self._project.services.values())
-        static = {"new-address": "the Compose file has static addresses"} if is_static else {}
+        static = {"new-address": "the Compose file uses static IP addresses"} if is_static else {}
         return {**super()._unsupported_faults(has_container), **static}
 
     def _container(self, host: str) -> Container:

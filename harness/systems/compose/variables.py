@@ -29,15 +29,16 @@ def project_with(path: Path, changes: Iterable[str]) -> Project | None:
         if wanted.items() <= project.copy.header.settings.items():
             return None
         raise UsageError(
-            f"a run's copy of {compose.name} has its variables filled in, so {', '.join(wanted)} cannot change",
-            remedy=Message("Give the original with ", Option("system"), "."),
+            f"cannot change {', '.join(wanted)}, because the variables in a run's copy of {compose.name} are already "
+            "substituted",
+            remedy=Message("Pass the original Compose file with ", Option("system"), "."),
         )
     if name := next((name for name in wanted if name not in project.variables), ""):
         known = [*project.variables, *file.settings]
         raise UsageError(
-            f"it has no variable {name} (there are{': ' + ', '.join(known) if known else ' none'})",
+            f"the file does not use a variable named {name} (available: {', '.join(known) or 'none'})",
             where=compose.name,
-            remedy=f"To make a value a variable, write ${{{name.upper()}:-DEFAULT}} in its place.",
+            remedy=f"To make a value configurable, replace it with ${{{name.upper()}:-DEFAULT}} in the Compose file.",
         )
     return project
 

@@ -102,17 +102,18 @@ def member_of(server: RunningServer) -> Member:
     answer = server.find_port(VARIABLES, Variables, EtcdSettings().client_port)
     if answer is None:
         raise UsageError(
-            f"{server.description} does not answer as etcd 3.4 or later does, over HTTP without TLS",
+            f"{server.description} does not respond like etcd 3.4 or later over plain HTTP",
             where=WHERE,
-            remedy="Name what runs the etcd server. If it has only TLS ports, add one such as http://127.0.0.1:2378 to "
-            "its listen-client-urls.",
+            remedy="Specify the unit, container or process that runs etcd. If etcd only has TLS ports, add a "
+            "plain HTTP URL such as http://127.0.0.1:2378 to its listen-client-urls.",
         )
     port, variables = answer
     if server.argv[-len(variables.cmdline) :] != variables.cmdline:  # a wrapper may change etcd's environment
         raise UsageError(
-            f"{server.description} is not the etcd that answers on port {port}",
+            f"{server.description} is not the etcd process that answers on port {port}",
             where=WHERE,
-            remedy="Name what runs the server itself. A script that starts etcd should `exec` it.",
+            remedy="Specify the unit, container or process that runs etcd itself. If a script starts etcd, it "
+            "should use `exec`.",
         )
     metrics = server.query(port, _METRICS)
     version = _VERSION.search(metrics)
@@ -127,19 +128,21 @@ def _check_members(members: Mapping[str, Member]) -> None:
     leaders = {status.lead for status in statuses.values()}
     if len(leaders) > 1 or "0" in leaders:
         raise UsageError(
-            "the servers do not all follow one leader",
+            "the servers do not agree on a leader",
             where=WHERE,
-            remedy="Name the hosts of one cluster, and wait until it is healthy.",
+            remedy="List only the hosts of one cluster, and wait until that cluster is healthy.",
         )
     (leader,) = leaders
     if missing := sorted({*(statuses[leader].progress if leader in statuses else [leader])} - statuses.keys()):
         raise UsageError(
-            f"the cluster also has the member {missing[0][:16]}",
+            f"the cluster has a member that is not on any of the hosts: {missing[0][:16]}",
             where=WHERE,
-            remedy=Message("Name the hosts of all members; ", Option("never"), " HOST spares one."),
+            remedy=Message(
+                "List the hosts of all members. To keep faults away from a host, use ", Option("never"), " HOST."
+            ),
         )
     if len(statuses) < len(members):
-        raise UsageError("two hosts lead to the same member", where=WHERE, remedy="Name each host once.")
+        raise UsageError("two of the hosts are the same etcd member", where=WHERE, remedy="List each host only once.")
 
 
 def options_of(server: RunningServer, command: Sequence[str]) -> Callable[[str], str]:
@@ -167,9 +170,10 @@ def _common_number(options: Mapping[str, Callable[[str], str]], name: str, defau
     for host, other in others:
         if other != text:
             raise UsageError(
-                f"{name} is {text} on {first}, and {other[:20]!r} on {host}",
+                f"{name} is {text} on {first}, but {other[:20]!r} on {host}",
                 where=WHERE,
-                remedy="Give all members the same value, as etcd recommends. The bounds follow from it.",
+                remedy="Use the same value on all members, as etcd recommends. Onethrone derives its deadlines "
+                "from this value.",
             )
     return int(text)
 
@@ -178,12 +182,12 @@ def _check_log(server: RunningServer, version: str, option: Callable[[str], str]
     """The first states come from `VARIABLES`, so a useless log would otherwise go unnoticed until after a fault."""
     if (level := option("log-level")) not in ("", "info", "debug"):
         raise UsageError(
-            f"{server.host}: etcd's log-level is {level[:20]!r}, at which it does not log elections",
+            f"{server.host}: etcd's log-level is {level[:20]!r}, so it does not log elections",
             where=WHERE,
-            remedy="Set it to info.",
+            remedy="Set log-level to info.",
         )
     if server.log[0] == "journalctl" and version.startswith("3.4.") and option("logger") != "zap":
         return  # there, only the lines about elections have a layout, and the last election may be long ago
     lines = server.backlog()
     if (sample := sample_line(lines)) and not any(map(is_log_line, lines)):
-        raise UnreadableLog({server.host: sample}, remedy="Name the file that etcd logs to in [attach] log.")
+        raise UnreadableLog({server.host: sample}, remedy="Set `log` in [attach] to the file that etcd logs to.")

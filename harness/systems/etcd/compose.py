@@ -44,7 +44,7 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
     except UsageError:
         return msgspec.structs.replace(assumed, no_clients=LOCKED)
     if any(member.learner or len(member.raft.progress) > len(members) for member in members.values()):
-        return unknown("its voters are not exactly these members")
+        return unknown("the cluster's voters are not the same as the members in the Compose file")
     ports = {name: member.port for name, member in members.items()}
 
     def works(endpoint: str, request: Login) -> bool:
@@ -56,7 +56,7 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
     if works("kv/range", {"key": "AA=="}):  # a job may still turn on authentication
         return msgspec.structs.replace(assumed, login=min(1, len(logins)))
     number = next((number for number, login in enumerate(logins, 1) if works("auth/authenticate", login)), 0)
-    refused = "its JSON gateway is off, or needs a password of root that is not in the Compose file"
+    refused = "etcd's JSON gateway is disabled, or needs a root password that is not in the Compose file"
     return msgspec.structs.replace(assumed, login=number, no_clients="" if number else refused)
 
 

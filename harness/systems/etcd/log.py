@@ -83,7 +83,7 @@ class EtcdLog:
         record = parse_record(line)
         if record.line.startswith("{"):
             if record.time is None or not _is_whole_json(record):
-                yield UnreadableLine(line[:LINE_MAX], "it is not a line of etcd's log")
+                yield UnreadableLine(line[:LINE_MAX], "the line is not in etcd's log format")
                 return
             self._at = HostTime(wall_ns=record.time.ns + 500_000, error_ns=500_000)
         elif not _DIED.match(record.line):

@@ -147,7 +147,7 @@ class _Reader:
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
         if self._may_be_cut(record):
-            yield UnreadableLine(record.line[:LINE_MAX], "its end may be missing")
+            yield UnreadableLine(record.line[:LINE_MAX], "the line may be truncated")
             return
         yield from self._names.read(record)
         if timeout := _TIMEOUT.match(record.message):

@@ -108,7 +108,7 @@ class EtcdMembers:
         if step.action in ("add-voter", "add-learner"):
             return "add", {"peerURLs": [self._ids.urls[step.host]], "isLearner": step.action == "add-learner"}
         if step.host not in listed:
-            raise OperationFailed(f"it does not list {step.host}")
+            raise OperationFailed(f"{step.host} is not in the server's member list")
         return step.action, {"ID": listed[step.host]["ID"]}
 
     def _session(self, server: ServerAccess) -> contextlib.closing[EtcdSession]:

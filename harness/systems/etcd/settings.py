@@ -55,7 +55,7 @@ class EtcdSettings(SystemSettings, frozen=True):
     pre_vote: bool | None = None
     """None: the default of the release, which is off in 3.4 and on from 3.5."""
     reads: Literal["linearizable", "serializable"] = "linearizable"
-    """How clients read.  A serializable read may be stale, so it breaks `linearizable-reads`."""
+    """How clients read.  A serializable read may be stale, so it violates `linearizable-reads`."""
     peer_port: Port = 2380
     client_port: Port = 2379
     version: str = ""
@@ -73,15 +73,20 @@ class EtcdSettings(SystemSettings, frozen=True):
             *option_problems("config", yaml_scalars(self.config), _RESERVED),
         ]
         if self.program and not os.path.isabs(self.program):
-            problems.append(f"program: give an absolute path, such as {os.path.abspath(self.program)}")
+            problems.append(f"program: must be an absolute path, such as {os.path.abspath(self.program)}")
         if self.flags and self.snapshot_catchup_entries:
-            problems.append("flags: snapshot_catchup_entries needs a configuration file; move the flags to config")
+            problems.append(
+                "flags: cannot be combined with snapshot_catchup_entries, which needs a configuration file; move the "
+                "flags to the `config` setting"
+            )
         if self.flags and self.config:
-            problems.append("flags: etcd ignores its flags when it has a configuration file; move them to config")
+            problems.append(
+                "flags: etcd ignores flags when it has a configuration file; move the flags to the `config` setting"
+            )
         if self.election_ms < 5 * self.heartbeat_ms:
-            problems.append("election_ms is less than 5 * heartbeat_ms, which etcd refuses")
+            problems.append("election_ms must be at least 5 * heartbeat_ms, or etcd refuses to start")
         if self.peer_port == self.client_port:
-            problems.append("client_port is the same as peer_port")
+            problems.append("client_port must be different from peer_port")
         return problems
 
 

@@ -83,9 +83,9 @@ try:
     answer = server.getresponse()
     text = answer.read().decode()
 except (OSError, http.client.HTTPException, LookupError, ValueError) as error:
-    sys.exit("its client port does not answer: %s" % error)
+    sys.exit("etcd's client port does not answer: %s" % error)
 if answer.status != 200 and "not leader" not in text:
-    sys.exit("etcd refused to transfer the leadership: %s" % text)
+    sys.exit("etcd refused to transfer leadership: %s" % text)
 print(text)
 """
 
@@ -119,12 +119,15 @@ class Etcd:
 
     def profile(self) -> Profile:
         settings, election_s = self._settings, self._settings.election_ms / 1000
-        not_logged = "etcd does not log the data that it needs"
+        not_logged = "etcd does not log the data needed to check it"
         guarantees = (
             GuaranteeSpec(
-                "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
+                "convergence",
+                "within",
+                10 * election_s + 1,
+                "2 election timeouts to detect the failure + 4 election rounds of 2 timeouts each + 1 s",
             ),
-            GuaranteeSpec("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
+            GuaranteeSpec("stepping-down", "within", 2 * election_s + 1, "2 election timeouts + 1 s"),
             GuaranteeSpec("linearizable-reads"),
             GuaranteeSpec("linearizable"),
             *(
@@ -161,7 +164,7 @@ class Etcd:
                 observers=bool(self._members),  # a running cluster may have learners
                 survives_power_cut="unsafe-no-fsync" not in settings.flags + settings.config,
             ),
-            reports_from="etcd's log, which has to be at level info",
+            reports_from="that etcd's log level is info",
         )
 
     def server(self, host: str) -> ServerSpec:

@@ -76,5 +76,7 @@ def _absolute(path: str) -> str:
 def read(tree: Tree) -> Image:
     """The configuration of a fetched image.  Raises UnavailableProgram."""
     if (image := files.read_record(tree.path / FILE, Image)) is None:
-        raise UnavailableProgram(f"{tree.path / FILE} is damaged", remedy=f"Move {tree.path} away, and try again.")
+        raise UnavailableProgram(
+            f"{tree.path / FILE} is corrupted", remedy=f"Move or delete {tree.path}, and try again."
+        )
     return image

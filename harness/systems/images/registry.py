@@ -107,17 +107,17 @@ def _explained(subject: str, reference: Reference, machine: str, reason: str) ->
     if "no image found" in words:
         return unpacking.wrong_platform(subject, machine)
     if re.search(r"toomanyrequests|too many requests", words, re.IGNORECASE):
-        problem, remedy = f"{registry} limits your pulls", f"Wait, or run: docker login {registry}"
+        problem, remedy = f"{registry} is rate-limiting your pulls", f"Try again later, or run: docker login {registry}"
     elif re.search(r"unauthorized|denied:|authentication required|invalid username|forbidden", words, re.IGNORECASE):
-        problem = f"{registry} needs a valid login, or has no such image"
+        problem = f"{registry} requires a valid login, or the image does not exist"
         remedy = f"Check the name, and run: docker login {registry} (or podman login)\n  {build}"
     elif re.search(r"(manifest|name) unknown|not known to registry|not found|\b404\b", words, re.IGNORECASE):
         problem, remedy = f"{registry} has no such image", f"Check the name and the tag. {build}"
     elif re.search(r"x509|HTTP response to HTTPS", words):
-        problem = f"{registry} has no certificate that this machine trusts"
-        remedy = f"Put that of its authority in ~/.config/containers/certs.d/{registry}/ca.crt."
+        problem = f"this machine does not trust the TLS certificate of {registry}"
+        remedy = f"Put the registry's CA certificate in ~/.config/containers/certs.d/{registry}/ca.crt."
     elif re.search(r"pinging|dial tcp|timeout|connection re", words):
-        problem = f"{registry} is out of reach ({reason.rpartition(': ')[2]})"
+        problem = f"{registry} is unreachable ({reason.rpartition(': ')[2]})"
         remedy = f"Check your network and HTTPS_PROXY, or load the image into Docker or podman.\n  {build}"
     else:
         problem, remedy = reason, ""

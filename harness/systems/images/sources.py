@@ -46,7 +46,9 @@ Fetched = contextlib.AbstractContextManager[Tree]
 def problems(image: str) -> Iterator[str]:
     """What is wrong with the name of an image."""
     if "\0" in image or not (image.startswith("/") or reference.parse(image)):
-        yield f"image needs a name such as quay.io/coreos/etcd:v3.5.21, or the path of an archive, not {image!r}"
+        yield (
+            f"image must be a name such as quay.io/coreos/etcd:v3.5.21, or the path of an image archive, not {image!r}"
+        )
 
 
 def fetched(image: str, machine: str, pins: Sequence[str] = (), build: str = "") -> Fetched:
@@ -82,8 +84,8 @@ def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Wor
 def _from_archive(path: Path, machine: str) -> Fetched:
     if not (os.path.isfile(path) and os.access(path, os.R_OK)):
         raise UnavailableProgram(
-            f"there is no archive of an image that you can read at {path}",
-            remedy=f"To make one, run: docker save --output {path} IMAGE",
+            f"the image archive {path} does not exist or is not readable",
+            remedy=f"To create one, run: docker save --output {path} IMAGE",
         )
     status = path.stat()
     request = [str(path), f"{status.st_ino} {status.st_size} {status.st_ctime_ns}", machine]
@@ -149,18 +151,20 @@ def _from_registry(image: str, name: Reference, machine: str, pin: str, build: s
         if pin and not tree:
             try:
                 tree = at(pin)
-                progress.current().log(f"using {image} as `images` in the plan has it, {pin[:19]}")
+                progress.current().log(f"using {image} at {pin[:19]}, as pinned by `images` in the plan")
             except UnavailableProgram as error:
                 progress.current().announce(
-                    f"{pin[:19]} of the plan is not available, so the tag decides: {error.message}"
+                    f"the plan pins {pin[:19]}, which is not available, so the tag is used instead: {error.message}"
                 )
         try:
             tree = tree or _at_tag(image, name, machine, at)
         except UnavailableProgram as error:
             if not build:
                 raise
-            problem = f"Onethrone builds no images, and neither Docker nor podman has {image}\n{error.message}"
-            raise UnavailableProgram(problem, remedy=f"To make it, run: {build}") from None
+            problem = (
+                f"neither Docker nor podman has the image {image}, and Onethrone does not build images\n{error.message}"
+            )
+            raise UnavailableProgram(problem, remedy=f"To build it, run: {build}") from None
         yield tree
 
 
@@ -176,12 +180,14 @@ def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]
         ):
             return at(last)
         try:
-            with progress.working(f"asking {name.registry} for {image}"):
+            with progress.working(f"looking up {image} on {name.registry}"):
                 digest = registry.digest_of(Workspace(folder, image), name, machine, REFRESH_S if last else ANSWER_S)
         except UnavailableProgram:
             if not last:
                 raise
-            progress.current().announce(f"{name.registry} did not confirm {image}, so it stays {last[:19]}")
+            progress.current().announce(
+                f"could not look up {image} on {name.registry}, so its last known digest {last[:19]} is used"
+            )
             digest = last
         tree = at(digest)
         files.write_atomically(record, f'"{digest}"'.encode())

@@ -33,7 +33,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686"
 _ALSO_RUNS = {"amd64": "386", "arm64": "arm"}
 _POLICIES = ("~/.config/containers/policy.json", "/etc/containers/policy.json")
 _COMPRESSORS = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
-_MORE_IDS = "The id of that file's owner is too large for your range in /etc/subuid or /etc/subgid. Widen the range."
+_MORE_IDS = "The UID or GID of that file is outside your range in /etc/subuid or /etc/subgid. Increase the range."
 _LAYOUT = "layout:image"
 
 
@@ -90,9 +90,9 @@ def require_root(space: Workspace) -> None:
     try:
         space.run("true", root=True, at_most_s=60)
     except (ToolFailed, FileNotFoundError) as error:
-        remedy = "`onethrone hosts check --hosts lab:3` says what forbids it."
+        remedy = "Run `onethrone hosts check --hosts lab:3` to see what prevents it."
         if not shutil.which("newuidmap"):
-            remedy = "Install newuidmap, as root: apt-get install uidmap"
+            remedy = "To install newuidmap, run as root: apt-get install uidmap"
         raise UnavailableProgram(
             f"the image {space.subject} cannot be unpacked without a user namespace: {reason(error)}",
             remedy=user_namespace.missing_ids() or remedy,
@@ -109,7 +109,7 @@ def unpack(space: Workspace, source: Source, machine: str, tree: Path) -> Conten
     options += ["--dest-compress-format=gzip", "--dest-compress-level=1"]  # umoci 0.4 cannot read zstd
     _skopeo(space, source, machine, ["copy", *options, source.name, f"oci:{_LAYOUT}"], 2 * DEADLINE_S)
     if _layers(inspect(space, Source(f"oci:{_LAYOUT}"), machine, "--config")) != _layers(text):
-        raise UnavailableProgram(f"the image {space.subject} changed while it was copied", remedy="Try again.")
+        raise UnavailableProgram(f"the image {space.subject} changed while it was being copied", remedy="Try again.")
     tree.mkdir(0o700)
     rootfs = f"{tree.name}/rootfs"
     try:
@@ -131,10 +131,10 @@ def _checked(space: Workspace, text: bytes, sha256: str, machine: str) -> config
         image = config.decode(text, f"sha256:{sha256}")
         _layers(text)
     except JSON_ERRORS as error:
-        raise UnavailableProgram(f"the image {space.subject} has a damaged configuration: {reason(error)}") from None
+        raise UnavailableProgram(f"the image {space.subject} has an invalid configuration: {reason(error)}") from None
     ours = architecture_of(machine)
     if image.os != "linux" or image.architecture not in (ours, _ALSO_RUNS.get(ours)):
-        raise wrong_platform(space.subject, machine, f"; it is for {reason(f'{image.os}/{image.architecture}')}")
+        raise wrong_platform(space.subject, machine, f"; it is built for {reason(f'{image.os}/{image.architecture}')}")
     return image
 
 
@@ -171,8 +171,8 @@ def from_archive(space: Workspace, archive: Path, machine: str, tree: Path) -> C
         if "no image found" in str(error):
             raise wrong_platform(space.subject, machine) from None
         raise UnavailableProgram(
-            f"{space.subject} is not an archive of one image: {reason(error)}",
-            remedy="To make one, run: docker save --output FILE IMAGE",
+            f"{space.subject} is not an archive that contains exactly one image: {reason(error)}",
+            remedy="To create one, run: docker save --output FILE IMAGE",
         ) from None
 
 

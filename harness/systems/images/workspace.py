@@ -82,7 +82,7 @@ class Workspace:
             self._require_room()
             if time.monotonic() > self._deadline:
                 raise UnavailableProgram(
-                    f"the image {self.subject} was not ready within {DEADLINE_S} s",
+                    f"the image {self.subject} could not be fetched and unpacked within {DEADLINE_S} s",
                     remedy="If your network is slow, pull it with Docker or podman first.",
                 )
             if time.monotonic() > began + at_most_s:
@@ -97,7 +97,7 @@ class Workspace:
         disk = os.statvfs(self.folder)
         if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN or (disk.f_files and disk.f_favail < FREE_FILES_MIN):
             raise UnavailableProgram(
-                f"the image {self.subject} does not fit on the disk of {self.folder.parents[1]}",
+                f"not enough disk space in {self.folder.parents[1]} for the image {self.subject}",
                 remedy="Free some space there, or set XDG_CACHE_HOME to a folder on a larger disk.",
             )
 
@@ -107,7 +107,7 @@ class Workspace:
         if size > BYTES_MAX or count > FILES_MAX:
             limit = f"{BYTES_MAX / (1 << 30):g} GB" if size > BYTES_MAX else f"{FILES_MAX:,} files"
             raise UnavailableProgram(
-                f"the image {self.subject} is too large: over {limit}", remedy="Use a smaller one."
+                f"the image {self.subject} is too large: over {limit}", remedy="Use a smaller image."
             )
         return size
 
@@ -118,4 +118,4 @@ def _disk_usage(folder: Path, unit: str) -> int:
         du = subprocess.run(command, capture_output=True, timeout=DEADLINE_S, check=False)
         return int(du.stdout.partition(b"\t")[0])
     except (subprocess.TimeoutExpired, ValueError):
-        raise UnavailableProgram(f"`du` cannot measure {folder}") from None
+        raise UnavailableProgram(f"`du` could not measure the size of {folder}") from None

@@ -20,7 +20,7 @@ from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
 
 CONFIGURATION = "commands.json"
 _PROGRAMS = (candidate_on_host, work_reports_on_host, commands_on_host)
-_NO_CLIENTS = "a candidate has no clients; aim at store or store-leader, whose clients are the candidates"
+_NO_CLIENTS = "candidates have no clients; target store or store-leader instead, whose clients are the candidates"
 
 
 @dataclass(frozen=True)

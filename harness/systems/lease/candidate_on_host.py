@@ -267,7 +267,7 @@ def await_reader(commands: common.Commands) -> bool:
 
 def run(commands: common.Commands) -> int:
     if commands.config["log_files"] and not await_reader(commands):
-        print(f"error: the reader of log_files has not started within {READER_START_S:g} s", flush=True)
+        print(f"error: Onethrone's reader for log_files did not start within {READER_START_S:g} s", flush=True)
         return 1
     if not os.path.exists(commands.pid_file):
         commands.create_files()
@@ -517,13 +517,13 @@ class Reader:
             text = line.rstrip(b"\r").decode("utf-8", "replace")
             self._append(f" {text}" if text.startswith(common.PREFIX) else text)
             if self._size > common.LOG_MAX:
-                self._record(error=f"the log is over {common.LOG_MAX >> 20} MB, so further output is discarded")
+                self._record(error=f"the log exceeds {common.LOG_MAX >> 20} MB, so further output is discarded")
 
     def _record(self, **fields: Any) -> None:
         if self._size <= RECORDS_MAX:
             self._append(common.PREFIX + json.dumps(fields))
             if self._size > RECORDS_MAX:
-                why = f"the log is over {RECORDS_MAX >> 20} MB, so further acts are not recorded"
+                why = f"the log exceeds {RECORDS_MAX >> 20} MB, so further ACT lines are not recorded"
                 self._append(common.PREFIX + json.dumps({"unreadable": why}))
 
     def _append(self, text: str) -> None:
@@ -562,7 +562,7 @@ def main(config_path: str, role: str, *wrappers: str) -> int:
     try:
         commands = common.Commands(config_path)
     except KeyError as error:
-        print(f"error: the candidate runs as a user that this host does not have: {error}", flush=True)
+        print(f"error: the user that should run the candidate does not exist on this host: {error}", flush=True)
         return 1
     commands.config["env"] = {**ENVIRONMENT, **commands.config["env"]}
     commands.config["wrappers"] = wrappers

@@ -46,21 +46,23 @@ STORE_COPY = "@store"
 _SPECIAL_VALUES = {"mutual-exclusion": ("always", "strict", "reported"), "failover": ("reported",)}
 """The promises that are claimed with other words than "always" and "reported".  `failover` also takes a bound."""
 
-_OF_THE_STORE = "is for servers, and this file describes candidates; put it into the store's own file"
+_OF_THE_STORE = (
+    "only applies to servers, but this file describes candidates; move it to the lock service's own system file"
+)
 _FOR_SERVERS = {
     **dict.fromkeys(("init", "join", "after_start", "step_down", "data_dir", "stored", "skew_clock"), _OF_THE_STORE),
     **dict.fromkeys(("id", "aliases", "epoch_word", "leader_word", "follower_word"), _OF_THE_STORE),
     "as_store": _OF_THE_STORE,
-    "clients": "is for servers; the candidates are the store's clients",
-    "detect_s": "is for servers; write the length of the lease as [lease] duration_s",
-    "poll": "is for servers; to ask whether a candidate acts, write [probe] command",
+    "clients": "only applies to servers; in this file, the candidates are the clients of the lock service",
+    "detect_s": "only applies to servers; set the lease duration with duration_s in [lease]",
+    "poll": "only applies to servers; to check whether a candidate is working as leader, set `command` in [probe]",
 }
 
 Seconds = Annotated[float, Meta(ge=0, le=3600)]
 
 
 class LeaseTable(msgspec.Struct, frozen=True):
-    """The lease, as the candidates are configured.  See `LeaseTerms`."""
+    """The `[lease]` table: the lease that the candidates are configured with. `LeaseTerms` describes the keys."""
 
     duration_s: Annotated[float, Meta(ge=0.1, le=3600)] | None = None
     grace_s: Seconds | None = None
@@ -68,7 +70,7 @@ class LeaseTable(msgspec.Struct, frozen=True):
 
 
 class LinePatterns(msgspec.Struct, frozen=True):
-    """Patterns for an existing log, in place of the words ACT, LEAD and WANT.  Several for one key are alternatives."""
+    """The `[patterns]` table, which matches existing log lines instead of the markers ACT, LEAD and WANT."""
 
     act: Patterns = ()
     lead: Patterns = ()
@@ -81,7 +83,7 @@ class LinePatterns(msgspec.Struct, frozen=True):
 
 
 class ProbeTable(msgspec.Struct, frozen=True):
-    """A command that exits with 0 while its host acts, and may print the fencing token."""
+    """The `[probe]` table: a command that exits with 0 while its host works as leader. It may print a fencing token."""
 
     command: str = ""
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.2
@@ -89,27 +91,27 @@ class ProbeTable(msgspec.Struct, frozen=True):
 
 
 class LeaseFile(msgspec.Struct, frozen=True):
-    """The whole file.  The keys without a comment are those of `SystemFile`."""
+    """The top level of a system file with `store`. Keys without a docstring mean the same as in `SystemFile`."""
 
     store: str = ""
-    """In the notation of `--system`.  Once the file is valid, the path of a file is absolute."""
+    """The lock service, written as for `--system`. After validation, a file's path is absolute."""
     stores: Annotated[int, Meta(ge=0, le=9)] | None = None
-    """How many hosts run the store.  Use `store_count`."""
+    """The number of hosts that run the lock service. Code should read `store_count`, which applies the default."""
     start: str = ""
     ready: str = ""
-    """Succeeds while this host's candidate leads or could take over.  The next fault waits for that."""
+    """A health check that succeeds while the candidate is leader or could take over. The next fault waits for it."""
     cleanup: str = ""
-    """Runs on each candidate's host when the run ends, to remove what a killed candidate left."""
+    """Runs on each candidate's host at the end of the run, to remove anything that a killed candidate left behind."""
     name: str = ""
     title: str = ""
     user: str = "nobody"
     log_files: Texts = ()
     ports: tuple[Port, ...] = ()
-    """TCP ports on which the candidates reach each other."""
+    """The TCP ports that the candidates use to talk to each other."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
-    """Maximum seconds from the start of the candidates to the first act."""
+    """How many seconds may pass from the start of the candidates until one of them works as leader."""
     lookups: LookupTimes = LookupTimes()
-    """How long the candidates wait for a silent resolver, and remember answers."""
+    """The candidates' DNS timeout, and how long they cache DNS answers."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -164,16 +166,22 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
     yield from schema.timeout_problems(file.shortest_timeouts, file.settings)
     yield from images.problems(file.programs, file.log_files)
     if isinstance(document.get("start", ""), str) and not (file.start.strip() or images.image_of(file.programs)):
-        yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
+        yield Problem("", "start", "must be the command that runs a candidate in the foreground")
     if problem := count_problem(file.store, file.stores):
         yield Problem("", "stores", problem)
 
 
 def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
     if isinstance(table := document.get("probe"), dict) and not str(table.get("command", "")).strip():
-        yield Problem("probe", "command", "is missing: the command that exits with 0 while its host acts")
+        yield Problem(
+            "probe", "command", "is missing; set it to a command that exits with 0 while its host is working as leader"
+        )
     if file.probe.command and file.patterns.act:
-        yield Problem("patterns", "act", "has no effect beside [probe], which finds the acts; remove one")
+        yield Problem(
+            "patterns",
+            "act",
+            "cannot be combined with [probe], which already detects who is working as leader; remove one of the two",
+        )
     for key, alternatives in file.patterns.by_key().items():
         for source in alternatives:
             yield from (Problem("patterns", key, text) for text in work_reports.pattern_problems(key, source))
@@ -185,20 +193,30 @@ def _guarantee_problems(file: LeaseFile) -> Iterator[Problem]:
         allowed = _SPECIAL_VALUES.get(guarantee, ("always", "reported"))
         if guarantee not in guarantees:
             yield Problem(
-                "guarantees", guarantee, f"candidates make no such promise{toml.did_you_mean(guarantee, guarantees)}"
+                "guarantees",
+                guarantee,
+                f"unknown guarantee for lease candidates{toml.did_you_mean(guarantee, guarantees)}",
             )
         elif value not in allowed and not (guarantee == "failover" and 0 < (file.failover_deadline_s or 0) <= 86_400):
-            words = (['a bound such as "20s"'] if guarantee == "failover" else []) + [f'"{word}"' for word in allowed]
-            yield Problem("guarantees", guarantee, f"needs {' or '.join(words)}, not {toml.describe_value(value)}")
+            words = (['a deadline such as "20s"'] if guarantee == "failover" else []) + [
+                f'"{word}"' for word in allowed
+            ]
+            yield Problem("guarantees", guarantee, f"must be {' or '.join(words)}, not {toml.describe_value(value)}")
     if file.store == NO_STORE and file.guarantees.get("lease-expiry") == "always":
-        yield Problem("guarantees", "lease-expiry", "needs a store, from which a candidate can be cut off")
+        yield Problem(
+            "guarantees",
+            "lease-expiry",
+            "needs a lock service, because it is tested by isolating a candidate from that service",
+        )
 
 
 def count_problem(store: str, count: int | None) -> str:
     """What is wrong with the number of a store's hosts, or ""."""
     if store == NO_STORE:
-        return "has no effect without a store; leave it out" if count else ""
-    return f"needs 1, or at least 3 for a store that survives a failure, not {count}" if count in (0, 2) else ""
+        return "has no effect without a lock service; leave it out" if count else ""
+    return (
+        f"must be 1, or at least 3 for a lock service that survives a failure, not {count}" if count in (0, 2) else ""
+    )
 
 
 def store_problem(text: str) -> str:
@@ -206,14 +224,17 @@ def store_problem(text: str) -> str:
     name = notation.name_in(text)
     if notation.is_file(name):
         if not os.path.isfile(name):
-            return f"there is no file {name}"
-        return f"{name} describes candidates, not a store" if registry.is_lease(name) else ""
+            return f"the file {name} does not exist"
+        return f"{name} describes candidates, not a lock service" if registry.is_lease(name) else ""
     if name == NO_STORE and text != name:
-        return f"{NO_STORE} has no releases and no settings"
+        return f'"{NO_STORE}" takes no version and no settings'
     if name in (*stores.names(), *registry.names()):
         return ""
     known = ", ".join(stores.names())
-    return f"there is no store {name!r} (there are: {known}; or name any system, or a file such as ./my-store.toml)"
+    return (
+        f"unknown lock service {name!r} (available: {known}; you can also name any other system, or a file such as "
+        "./my-store.toml)"
+    )
 
 
 # ---- a store that is a file ------------------------------------------------------------------------------------------

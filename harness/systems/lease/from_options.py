@@ -74,7 +74,8 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     packages, version = _packages(options.pypi)
     if image and packages:
         raise UsageError(
-            "a candidate in an image cannot use it; install the package in the image", where=Option("pypi")
+            "cannot be used when the candidate is a container image; install the package in the image instead",
+            where=Option("pypi"),
         )
     store = checked_store(options, folder)
     is_timeout = options.lease_s and _reads_lease_time(start, scripts.values())
@@ -150,13 +151,13 @@ def to_toml(written: Document) -> bytes:
     try:
         return (heading + tomli_w.dumps(written, multiline_strings=True)).encode()
     except UnicodeEncodeError:
-        raise UsageError("the candidate's command and its paths must be text in UTF-8") from None
+        raise UsageError("the candidate's command and its paths must be valid UTF-8") from None
 
 
 def _in_option(option: Option, add: Callable[[str], Result], text: str) -> Result:
     try:
         if "\0" in text:
-            raise UsageError("it cannot contain a null character")
+            raise UsageError("cannot contain a null character")
         return add(text)
     except UsageError as error:
         raise UsageError(error.texts["message"], where=option, remedy=error.texts["remedy"]) from None
@@ -222,7 +223,7 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
             or (equals and not version)
             or any(programs.problems(Program(name, pypi=package, version=version)))
         ):
-            raise UsageError(f"needs NAME or NAME==VERSION, not {requirement!r}", where=Option("pypi"))
+            raise UsageError(f"must be NAME or NAME==VERSION, not {requirement!r}", where=Option("pypi"))
         if name in entries:
             raise UsageError(f"{name} is given twice", where=Option("pypi"))
         if not entries:

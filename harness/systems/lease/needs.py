@@ -59,7 +59,7 @@ class Needs:
         try:
             words = shlex.split(command)
         except ValueError as error:
-            raise UsageError(f"{command!r} is not a shell command: {str(error).lower()}") from None
+            raise UsageError(f"{command!r} is not a valid shell command: {str(error).lower()}") from None
         program = next((word for word in words if word not in ("exec", "env") and "=" not in word), "")
         renamed = {program: self._add_program(program)} if program else {}
         for before, word in zip(["", *words], words, strict=False):
@@ -73,7 +73,7 @@ class Needs:
     def add_path(self, text: str) -> None:
         """Add a file or a folder that the user names.  Raises UsageError."""
         if not (os.path.isfile(self._resolve(text)) or os.path.isdir(self._resolve(text))):
-            raise UsageError(f"there is no file or folder {text}")
+            raise UsageError(f"no such file or folder: {text}")
         self._add_named(text)
 
     def _resolve(self, text: str) -> Path:
@@ -100,11 +100,13 @@ class Needs:
         path = self._resolve(word)
         if re.fullmatch(r"python[\d.]*", path.name) and os.path.isfile(path.parent.parent / "pyvenv.cfg"):
             remedy = Message(
-                "Write python3 instead, and name the packages that the candidate imports with ", Option("pypi"), "."
+                "Use python3 instead, and list the packages that the candidate imports with ", Option("pypi"), "."
             )
-            raise UsageError(f"{word} belongs to a virtual environment, which works only here", remedy=remedy)
+            raise UsageError(
+                f"{word} is part of a virtual environment, which only works on this machine", remedy=remedy
+            )
         if not word.startswith("/") and not os.path.isfile(path):
-            raise UsageError(f"there is no file {word}", remedy="Build it, or correct the path.")
+            raise UsageError(f"the file {word} does not exist", remedy="Build it, or correct the path.")
         return self._add_named(word) if self._is_local(word) else word
 
     def _paths_in(self, word: str, before: str) -> Iterator[str]:
@@ -130,7 +132,7 @@ class Needs:
         is_inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder)) if is_inside else path.name
         if self.paths.get(name, path) != path:
-            raise UsageError(f"{self.paths[name]} and {path} would have the same name on the hosts: rename one")
+            raise UsageError(f"{self.paths[name]} and {path} would have the same name on the hosts; rename one of them")
         self._add(path, self._folder if is_inside else path.parent)
         is_unchanged = is_inside and not text.startswith(("/", "~", ".."))
         return text if is_unchanged else f"./{name}"

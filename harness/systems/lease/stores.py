@@ -124,7 +124,7 @@ def names() -> tuple[str, ...]:
 def describe(name: str) -> str:
     """One line about a built-in store."""
     if name == NONE:
-        return "No store: the candidates talk to each other, as in VRRP."
+        return "No lock service: the candidates talk to each other directly, as in VRRP."
     if name in _TABLE_FILES:
         return _TABLE_FILES[name].read_text(encoding="utf-8").splitlines()[0].removeprefix("# ")
     return registry.load(_system_name(name)).__doc__ or name
@@ -149,15 +149,15 @@ def create(text: str, ensemble: Ensemble) -> Store:
         table = msgspec.toml.decode(_TABLE_FILES[name].read_bytes(), type=AsStoreTable)
     if len(ensemble.nodes) > 1 and not table.replicated:
         raise UsageError(
-            f"the store {spec.name} runs on one server only, not on {len(ensemble.nodes)}",
+            f"the lock service {spec.name} can only run on one server, not on {len(ensemble.nodes)}",
             remedy=Message("Leave out `stores` and ", Option("stores"), "."),
         )
     settings = _settings(name, spec, table.settings)
     system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True))
     if system.profile().features.many_leaders:
         raise UsageError(
-            f"{spec.name} cannot be a store, because it has many leaders",
-            remedy="Describe it in a system file, with the leader of the one group that holds the lease.",
+            f"{spec.name} cannot be used as a lock service, because it has a separate leader for each group",
+            remedy="Describe it in a system file that tracks only the leader of the group that holds the lease.",
         )
     if file:  # the table may depend on the settings
         described = schema.read(file, msgspec.structs.asdict(settings))
@@ -175,8 +175,9 @@ def _system_name(store: str) -> str:
     if store in registry.names() or store.endswith(notation.FILE) or ":" in store:
         return store
     raise UsageError(
-        f"there is no store {store!r}{toml.did_you_mean(store, [*names(), *registry.names()])}",
-        remedy=f"Choose one of {', '.join(names())}; or name any system, such as consul or ./thing.toml.",
+        f"unknown lock service {store!r}{toml.did_you_mean(store, [*names(), *registry.names()])}",
+        remedy=f"Choose one of {', '.join(names())}. You can also name any other system, such as consul or "
+        "./thing.toml.",
     )
 
 
@@ -192,5 +193,5 @@ def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any])
         settings = registry.with_version(settings, spec.name, spec.version)
     messages = [str(problem) for problem in problems or toml.out_of_range(settings)]
     if messages := messages or list(settings.problems()):
-        raise UsageError("\n".join(messages), where=f"the store {spec}")
+        raise UsageError("\n".join(messages), where=f"the lock service {spec}")
     return settings

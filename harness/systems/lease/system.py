@@ -100,9 +100,9 @@ class LeaseSystem:
         nodes, count = list(ensemble.nodes.values()), file.store_count
         if 0 < len(nodes) < count + CANDIDATES_MIN:
             raise UsageError(
-                f"{file.name} needs {plural(count, 'host')} for its store and at least {CANDIDATES_MIN} for "
-                f"candidates, but has {plural(len(nodes), 'host')} in all",
-                remedy=Message("Give more hosts, as in ", Option("hosts"), f" lab:{count + CANDIDATES}."),
+                f"{file.name} needs {plural(count, 'host')} for the lock service and at least {CANDIDATES_MIN} for "
+                f"the candidates, but the run has only {plural(len(nodes), 'host')}",
+                remedy=Message("Use more hosts, for example ", Option("hosts"), f" lab:{count + CANDIDATES}."),
             )
         of_store = Ensemble(
             {node.host: node for node in nodes[:count]}, found_names=ensemble.found_names, owners=ensemble.owners
@@ -121,7 +121,7 @@ class LeaseSystem:
             store = f"{self.file.store}/{key}={value}"  # the last value of a setting counts
             return LeaseSystem(msgspec.structs.replace(self.file, store=store), self._ensemble)
 
-        return numeric_settings(values, system_with, {key: f"the store's {key}" for key in values})
+        return numeric_settings(values, system_with, {key: f"the lock service's {key}" for key in values})
 
     # ---- the profile -------------------------------------------------------------------------------------------------
 
@@ -170,7 +170,7 @@ class LeaseSystem:
         file, lease = self.file, self.file.lease
         declared_s = file.failover_deadline_s
         failover_deadline_s, formula = (
-            (declared_s, "as its file claims") if declared_s else self.store.failover_deadline_s(self._lease_s)
+            (declared_s, "declared in the system file") if declared_s else self.store.failover_deadline_s(self._lease_s)
         )
         terms = LeaseTerms(
             self.store.name,
@@ -190,9 +190,9 @@ class LeaseSystem:
         guarantees = self.file.guarantees
         for guarantee in catalog.guarantees_of(THROUGH_LEASE):
             if guarantees.get(guarantee, "reported" if catalog.is_opt_in(guarantee) else "") == "reported":
-                yield GuaranteeSpec(guarantee, "reported", why=f"{self.file.name} does not claim it")
+                yield GuaranteeSpec(guarantee, "reported", why=f"{self.file.name} does not guarantee it")
             elif guarantee == "failover" and guarantee not in guarantees and not self.store.table.expires:
-                yield GuaranteeSpec(guarantee, "reported", why=f"a lock in {self.store.name} does not expire")
+                yield GuaranteeSpec(guarantee, "reported", why=f"locks in {self.store.name} do not expire")
             elif guarantee == "failover":
                 yield GuaranteeSpec(guarantee, "within", terms.failover_deadline_s, formula)
             else:
@@ -207,10 +207,13 @@ class LeaseSystem:
             spec = replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
             if self.store.table.volatile or self.store.system.profile().features.survives_power_cut:
                 return spec
-            why = f"if {self.store.name} lost a lease, correct candidates would overlap; it lacks `survives_power_cut`"
+            why = (
+                f"{self.store.name} does not set `survives_power_cut`, so it could lose a lease, and even correct "
+                "candidates would then overlap"
+            )
             return replace(spec, unsupported_faults={"power-cut": why, **spec.unsupported_faults})
         spec = candidate.server(self._candidates[host], self._nodes[host])
-        of_store = {} if self.store.system else dict.fromkeys(TO_CLIENTS, "these candidates have no store")
+        of_store = {} if self.store.system else dict.fromkeys(TO_CLIENTS, "these candidates do not use a lock service")
         return replace(
             spec,
             unsupported_faults={**spec.unsupported_faults, **of_store},
@@ -286,4 +289,6 @@ def _store_deadlines(store: Profile, default_s: float, boot_s: float) -> Iterabl
         deadline_s = spec.deadline_s + (
             max(0.0, store.timing.boot_deadline_s - boot_s) if guarantee == "convergence" else 0.0
         )
-        yield GuaranteeSpec(guarantee, "reported", deadline_s, why="the candidates are under test, not their store")
+        yield GuaranteeSpec(
+            guarantee, "reported", deadline_s, why="the candidates are under test, not the lock service"
+        )

@@ -29,13 +29,16 @@ from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.log import LOG, WHEN_READ
 
 HOW_TO_FLUSH = (
-    "Flush the output after each line: print(..., flush=True), fflush(stdout), or Flush() on a buffered writer. "
-    "Do not pipe it through grep, sed or tee, and print one ACT in each round of the work loop."
+    "Flush the output after each line: print(..., flush=True), fflush(stdout), or Flush() on a buffered writer. Do "
+    "not pipe the output through grep, sed or tee. Print one ACT line in each iteration of the work loop."
 )
-TOKEN_FORMAT = "A fencing token is a decimal integer, or a hexadecimal one such as 0x1f. Print nothing else after it."
+TOKEN_FORMAT = (
+    "A fencing token must be a decimal integer, or a hexadecimal integer such as 0x1f. Print nothing after it on the "
+    "line."
+)
 WHOLE_LINES = (
-    "End all other output with a newline, on stderr too. If your logger adds a prefix, or this line is no act, "
-    "describe the real ones under [patterns]."
+    "End all other output with a newline, including output on stderr. If your logger adds a prefix, or if this line "
+    "is not meant as a marker, define patterns for the real marker lines in [patterns]."
 )
 NOT_RUN = (126, 127)
 """The exit codes of a shell that cannot run a command."""
@@ -83,7 +86,7 @@ def pattern_problems(key: str, pattern: object) -> Iterator[str]:
     if key == "error":
         yield from patterns.problems(key, pattern)
     elif not isinstance(pattern, str) or not pattern.strip() or "\n" in pattern.strip("\n"):
-        yield "needs a regular expression that matches one line"
+        yield "must be a regular expression that matches a single line"
     else:
         yield from _regex_problems(key, pattern.strip("\n"))
 
@@ -99,10 +102,10 @@ def _regex_problems(key: str, pattern: str) -> Iterator[str]:
     except (re.error, Warning) as error:
         yield f"is matched on the hosts, so it must be valid in Python's re as well as in RE2: {error}"
     else:
-        allowed = "none" if key == "want" else "token"
-        yield from (
-            f"has a group {name!r}; it may have {allowed}" for name in groups if (name, allowed) != ("token",) * 2
-        )
+        allowed = () if key == "want" else ("token",)
+        for name in groups:
+            if name not in allowed:
+                yield f"has an unknown named group {name!r} (allowed: {', '.join(allowed) or 'none'})"
 
 
 _Time = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
@@ -165,7 +168,7 @@ class CandidateLogParser:
         try:
             record = msgspec.json.decode(line[len(PREFIX) :], type=_Record)
         except JSON_ERRORS:
-            yield UnreadableLine(line[:LINE_MAX], "the record is damaged")
+            yield UnreadableLine(line[:LINE_MAX], "the record is corrupted")
             return
         if record.f == "ready":
             yield CandidateReport(HostTime(record.until_ns), "ready", {"ready": record.ready})
@@ -200,14 +203,14 @@ class CandidateLogParser:
 
     def _problems(self, record: _Record) -> Iterator[ServerReport]:
         if record.buffered:
-            why = f"its output is buffered: {record.buffered} acts arrived at once, so they cannot be dated"
+            why = f"its output is buffered: {record.buffered} ACT lines arrived at once, so their timing is unknown"
             yield UnreadableLine(record.line, why, HOW_TO_FLUSH)
         elif record.unreadable == NOT_ALONE:
             yield UnreadableLine(record.line, NOT_ALONE, WHOLE_LINES)
         elif record.unreadable:
             yield UnreadableLine(record.line, record.unreadable, TOKEN_FORMAT if record.line else "")
         elif record.probe in NOT_RUN:
-            why = f"its probe cannot be run: {' '.join(record.output.split())}"
-            yield UnreadableLine(record.output, why, "Correct [probe] command, or name its program under [programs].")
+            why = f"the probe command cannot be run: {' '.join(record.output.split())}"
+            yield UnreadableLine(record.output, why, "Correct `command` in [probe], or list its program in [programs].")
         elif record.error:
             yield from self._errors.report(WHEN_READ, signature_of(record.error), record.error)

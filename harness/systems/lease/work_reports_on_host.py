@@ -40,7 +40,7 @@ WORDS = {
     "act": [r"^\s*ACT(?:\s+(?P<token>\S.*?))?\s*$"],
 }
 """The contract's words, as patterns."""
-NOT_ALONE = "its word does not stand alone on the line"
+NOT_ALONE = "the marker (ACT, LEAD or WANT) is not on a line of its own"
 MATCHED_MAX = 4096
 """Maximum number of characters of a line that patterns see."""
 QUOTED_MAX = 300
@@ -98,7 +98,7 @@ def parse_token(text: str | None) -> int | None:
         return None
     token = int(text, 16 if text[:2] in ("0x", "0X") else 10) if is_integer(text) else None
     if token is None or not -(1 << 63) <= token < 1 << 64:
-        raise ValueError(f"its token {text[:40]!r} is not an integer of at most 64 bits")
+        raise ValueError(f"the fencing token {text[:40]!r} is not an integer of at most 64 bits")
     return token
 
 

@@ -23,14 +23,16 @@ Level = Literal["error", "warn", "info", "debug"]
 
 @dataclass(frozen=True, slots=True)
 class Timestamp:
-    """A time as a log writes it.
+    """A timestamp from a log line, along with which parts of it the log left out.
 
     Attributes:
-        ns: Nanoseconds since 1970.  Without a zone the time counts as UTC, and without a year as one of 1972.
-        resolution_ns: The unit of its last digit.  The true time is up to that much later.
-        has_zone: Whether the log states its offset from UTC.
-        has_year: Whether the log states the year.
-        has_date: Whether the log states the day.  If not, the time counts as one of January 1, or of the days after it.
+        ns: Nanoseconds since the Unix epoch. A timestamp without a time zone is treated as UTC, and a timestamp without
+            a year is placed in 1972.
+        resolution_ns: The precision of the timestamp, in nanoseconds. The real time may be up to this much later.
+        has_zone: Whether the log includes the offset from UTC.
+        has_year: Whether the log includes the year.
+        has_date: Whether the log includes the date. If not, the timestamp is placed on January 1, or on a later day
+            once the log has passed midnight.
     """
 
     ns: int
@@ -42,21 +44,25 @@ class Timestamp:
 
 @dataclass(slots=True)
 class Record:
-    """One line of a log, with its envelope and its layout taken apart.
+    """One parsed log line.
+
+    A line has up to three layers: the *envelope* that a log collector such as Docker or journald added, the *layout*
+    of the logging library (timestamp, level, thread and logger), and the message itself.
 
     Attributes:
         line: The line as the server wrote it, without the envelope.
-        message: That line without its time, level, thread and logger.  Of a JSON object, its message field.
-        time: The best time that the layout or the envelope gives.  None if neither has one, as in a stack trace.
-        level: The level, if the line states one.
-        context: The rest of the layout as it is written, such as the thread and the logger.
-        fields: The fields of a line of JSON.
-        source: What the envelope calls the writer: a pod, a container or a host.  Empty without such an envelope.
-        program: What the envelope calls the program on that pod or host: a container, or a unit of the journal.
-        envelope: The name of the envelope, or of several from the outside in, joined by " + ".  Empty if there is none.
-        layout: The name of the layout.  Empty if there is none, as in a stack trace.
-        number: The number of the line in its file, from 1.  0 if it is not from a file.
-        maybe_cut: Whether the end of the message may be missing.  Then "term 1" may have been "term 12".
+        message: The line without its timestamp, level, thread and logger. For a JSON line, this is the message field.
+        time: The best timestamp from the layout or the envelope. None if neither has one, as in a stack trace.
+        level: The log level, if the line has one.
+        context: The remaining parts of the layout, such as the thread and the logger, exactly as written.
+        fields: The fields of a JSON line.
+        source: The pod, container or host that wrote the line, according to the envelope. Empty if unknown.
+        program: The container or systemd unit on that pod or host, according to the envelope.
+        envelope: The name of the envelope. Nested envelopes are joined with " + ", outermost first. Empty if the line
+            has no envelope.
+        layout: The name of the layout. Empty if the line has none, as in a stack trace.
+        number: The line number in the file, starting at 1. It is 0 if the line did not come from a file.
+        maybe_cut: Whether the message may be truncated, in which case "term 1" may really have been "term 12".
     """
 
     line: str
@@ -140,16 +146,20 @@ QUIET_NS = 70_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Symptom:
-    """A server noticed something that may explain an election.  It becomes a `symptom` op, which no checker reads.
+    """Something that a server logged which may explain an election, such as a timeout or a full disk.
+
+    It is recorded as a `symptom` op. Symptoms appear in reports, but never affect the verdict.
 
     Attributes:
-        at: When it was logged.
-        kind: What it noticed (docs/history.md).  `peer-lost` stands for a lost peer if the log does not say how.
-        line: The line, truncated.
-        peer: A name of the other server, if there is one.
-        duration_s: How long a stall, a silence or a slow write lasted, or for how long a leader was silent at least.
-        group: In a system with many leaders, the group that it is about.
-        longest_s: For how long that leader was silent at most.
+        at: When the line was logged.
+        kind: What the server noticed (see docs/history.md). Use `peer-lost` if the log does not say how contact with
+            a peer was lost.
+        line: The log line, truncated.
+        peer: A name of the other server involved, if any.
+        duration_s: The length of a stall, a silence or a slow write. For a leader timeout, the minimum time for which
+            the leader was silent.
+        group: The affected group, in a system with several leaders.
+        longest_s: For a leader timeout, the maximum time for which the leader was silent.
     """
 
     at: HostTime
@@ -163,13 +173,13 @@ class Symptom:
 
 @dataclass(frozen=True, slots=True)
 class ServerNames:
-    """Several names stand for one server of the cluster, such as its id, its name and its address.
+    """Says that several names, such as an ID, a hostname and an address, refer to the same server.
 
     Attributes:
-        names: The names, the most readable first.  A single name says only that there is such a server.
+        names: The names, most readable first. A single name only says that this server exists.
         is_self: Whether that server wrote the line.
-        cluster: The id of its cluster, if the line gives one.
-        version: Its release, if that is logged apart from its start.
+        cluster: The cluster ID, if the line contains it.
+        version: The server's version, if it is logged separately from the startup message.
     """
 
     names: Sequence[str]
@@ -183,33 +193,37 @@ Report = ServerReport | Symptom | ServerNames
 
 
 class MessageReader(Protocol):
-    """Reads one server's messages in order, across its restarts.  The first may be from the middle of its life."""
+    """Parses one server's log messages in order, across restarts.
+
+    The log may begin at any point, so the first message is not necessarily a startup message.
+    """
 
     def read(self, record: Record, at: HostTime) -> Iterable[ServerReport | Symptom | ServerNames]:
-        """Read the server's next line.
+        """Parse the server's next log line.
 
         Args:
-            record: One line of a log.  The lines of a stack trace come one by one.
-            at: Its time, which the reports carry.
+            record: One log line. Each line of a stack trace is passed separately.
+            at: The time of the line. Use it as the time of the reports.
 
         Returns:
-            The reports that this record completes.  Most records have none.
+            The reports that are complete after this line. Most lines produce none.
         """
 
 
 class LogFormat(Protocol):
-    """The messages of one system.
+    """Describes one system's log messages, so that `onethrone import` can read them.
 
     Attributes:
-        name: What `--system` calls it.
-        title: What reports call it.
-        words: The system's words for a leader, an epoch and so on.
-        has_epochs: Whether its default level shows the epoch of a leader.  If not, `unique-leader` is not judged.
-        standing_leader: False if its servers elect a leader only for one job, as Sentinels do for a failover.
-        run_as: The system that a run can start to repeat an incident, or "" if there is none.
+        name: The name to pass to `--system`.
+        title: The name shown in reports.
+        words: The system's own terms for leader, epoch and so on.
+        has_epochs: Whether the leader's epoch is logged at the default log level. If not, `unique-leader` is not
+            checked.
+        standing_leader: False if the servers elect a leader only for a single task, as Sentinels do for a failover.
+        run_as: The system that a run can start to reproduce an incident, or "" if there is none.
 
-    It may also have `has_quorum = False`, if a leader needs no followers, and `decided_by`, the names of the formats
-    whose servers may decide its failover.
+    Two more attributes are optional. Set `has_quorum = False` if a leader does not need followers. Set `decided_by` to
+    the names of the log formats whose servers can coordinate this system's failover.
     """
 
     name: str
@@ -220,44 +234,47 @@ class LogFormat(Protocol):
     run_as: str
 
     def recognizes(self, record: Record) -> bool:
-        """Help to find out which system wrote a log.
+        """Check whether this system wrote a line. The importer uses this to detect the system.
 
         Args:
-            record: One line of a log.
+            record: One log line.
 
         Returns:
-            Whether it is a message of this system, and of no other.
+            True if only this system could have written the message.
         """
 
     def writer(self, record: Record) -> str | None:
-        """Tell apart the servers whose lines are in one file.
+        """Identify the server that wrote a line, for files that contain lines from several servers.
 
         Args:
-            record: One line of a log.
+            record: One log line.
 
         Returns:
-            The name of the server that wrote it, or None if the record itself does not say so.
+            The server's name, or None if the line does not contain it.
         """
 
     def reader(self, identity: str) -> MessageReader:
-        """Create the reader for one server.
+        """Create a reader for one server's log.
 
         Args:
-            identity: What its reports call that server: a result of `writer`, or any name.
+            identity: The name that the reports should use for this server. It is a result of `writer`, or an arbitrary
+                name.
 
         Returns:
-            A reader that has seen no line.
+            A new reader.
         """
 
 
 @runtime_checkable
 class SupportsImport(Protocol):
-    """A plug-in whose logs `onethrone import` can read."""
+    """A system plug-in whose logs `onethrone import` can read."""
 
     @staticmethod
     def log_format() -> LogFormat:
-        """Describe this system's messages.  It is static, because an import has no settings and no ensemble.
+        """Describe this system's log messages.
+
+        This is a static method, because an import has no settings and no cluster to create the plug-in with.
 
         Returns:
-            The format.
+            The log format.
         """

@@ -34,7 +34,10 @@ LINE_MAX = 500
 """Maximum number of characters of a log line that go into the history."""
 ERRORS_QUOTED = 3
 """Maximum number of a log's errors that a message quotes."""
-LOG_FILES_REMEDY = "Check log_files, whose paths are relative to where `start` runs. Or the start needs more time."
+LOG_FILES_REMEDY = (
+    "Check log_files: its paths are relative to the directory in which `start` runs. If they are correct, the server "
+    "may need more time to start."
+)
 
 _NUMBER = re.compile(r"\b(?:0x[0-9a-f]+|\d+)(?:\.\d+)*", re.IGNORECASE)
 _UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORECASE)
@@ -115,7 +118,7 @@ def unix_ns(moment: datetime) -> int:
         ValueError: The time has no time zone.
     """
     if moment.tzinfo is None:
-        raise ValueError("no time zone")
+        raise ValueError("the time has no time zone")
     return int(moment.timestamp()) * 1_000_000_000 + moment.microsecond * 1000
 
 
@@ -148,7 +151,10 @@ def signature_of(message: str) -> str:
 
 
 class ErrorLimiter:
-    """Keeps one server's errors from flooding the history: at most 100 signatures, and 1000 errors for each."""
+    """Keeps one server's logged errors from flooding the history.
+
+    It lets through at most 100 different signatures, and at most 1000 errors per signature.
+    """
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
@@ -158,11 +164,11 @@ class ErrorLimiter:
 
         Args:
             at: When the error was logged.
-            signature: A text that groups errors of the same kind.  It is truncated to 300 characters.
-            line: The line of the log.  It is truncated to 500 characters.
+            signature: A string that is the same for all errors of one kind. It is truncated to 300 characters.
+            line: The log line. It is truncated to 500 characters.
 
         Returns:
-            The error in a list for `yield from`, or an empty list.
+            A list that contains the error, or an empty list if a limit was reached. Use it with `yield from`.
         """
         signature = signature[:LENGTH_MAX]
         if signature not in self._counts and len(self._counts) >= SIGNATURES_MAX:
@@ -320,5 +326,5 @@ def printable(line: str) -> str:
 
 def _problem(host: str, line: str) -> str:
     if not line:
-        return f"{host}: its server has reported nothing"
-    return f"{host}: what its server reports is not understood, for example: {printable(line)}"
+        return f"{host}: the server has not reported its state"
+    return f"{host}: cannot parse the server's state from its output, for example: {printable(line)}"

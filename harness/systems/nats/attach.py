@@ -144,9 +144,10 @@ def _member(server: RunningServer) -> Member:
     answer = server.find_port(queries.http_get("/varz"), _Varz, MONITORING_PORT)
     if answer is None:
         raise UsageError(
-            f"{server.description} has no monitoring port of NATS without TLS",
+            f"{server.description} has no NATS monitoring port that accepts plain HTTP",
             where=WHERE,
-            remedy=f"Name what runs the NATS server, and add `http: 127.0.0.1:{MONITORING_PORT}` to its configuration.",
+            remedy="Specify the unit, container or process that runs NATS, and add `http: "
+            f"127.0.0.1:{MONITORING_PORT}` to its configuration.",
         )
     port, varz = answer
     jsz = queries.json_body(server.query(port, queries.http_get("/jsz?accounts=true&streams=true&raft=true")), _Jsz)
@@ -158,7 +159,8 @@ def _member(server: RunningServer) -> Member:
         raise UsageError(
             f"{server.description} does not show a JetStream cluster at /raftz of its monitoring port",
             where=WHERE,
-            remedy=f"Attaching needs a clustered JetStream, and NATS 2.10.25 or later. This is {varz.version}.",
+            remedy="Attaching requires clustered JetStream and NATS 2.10.25 or later. This server runs "
+            f"{varz.version}.",
         )
     labels = {stream.stream_raft_group: f"stream {stream.name}" for _, stream in streams}
     replicated_labels = {group: label for group, label in labels.items() if group in nodes and nodes[group].size > 1}
@@ -171,16 +173,20 @@ def _group(name: str, label: str, members: Iterable[Member]) -> GroupCreated:
     identities, size = {node.id for node in nodes}, max(node.size for node in nodes)
     if not len(identities) == len(nodes) == size:
         raise UsageError(
-            f"{label[:80]} has {size} servers, and these hosts run {len(identities)} of them",
+            f"{label[:80]} has {size} servers, but the listed hosts run {len(identities)} of them",
             where=WHERE,
-            remedy=Message("Name the host of each server once; ", Option("never"), " HOST spares one."),
+            remedy=Message(
+                "List the host of every server exactly once. To keep faults away from a host, use ",
+                Option("never"),
+                " HOST.",
+            ),
         )
     leaders = {node.leader for node in nodes}
     if len(leaders) > 1 or not leaders <= identities:
         raise UsageError(
-            f"the servers of {label[:80]} do not all follow one leader",
+            f"the servers of {label[:80]} do not agree on a leader",
             where=WHERE,
-            remedy="Name the hosts of one cluster, and wait until it is healthy.",
+            remedy="List only the hosts of one cluster, and wait until that cluster is healthy.",
         )
     return GroupCreated(name, sorted(identities), label)
 
@@ -192,6 +198,6 @@ def _check_log(server: RunningServer, client_port: int) -> None:
     if not any(map(is_debug_line, lines)):
         raise UnreadableLog(
             {server.host: sample_line(lines)},
-            remedy="Add `debug: true` to the configuration of NATS, and reload it. If it logs to a file, name the file "
-            "in [attach] log.",
+            remedy="Add `debug: true` to the NATS configuration, and reload it. If NATS logs to a file, set "
+            "`log` in [attach] to that file.",
         )

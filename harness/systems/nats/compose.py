@@ -29,7 +29,7 @@ _VALUE = r"""["']?[ \t]*[:= ][ \t]*["']?([^\s"',}]+)["']?"""
 def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
     """Its Raft timeouts are compiled in.  Pings that are not the default count as the slowest that there can be."""
     ports = {
-        kind: {name: int(port) for name, port in logged_by_each(servers, pattern, f"its port for {kind}s").items()}
+        kind: {name: int(port) for name, port in logged_by_each(servers, pattern, f"its {kind} port").items()}
         for kind in ("client", "route")
         for pattern in [rf"Listening for {kind} connections on \S*:(\d{{1,5}})"]
     }
@@ -56,7 +56,9 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
         status_ports={name: int(match[1]) for name, match in monitors.items() if match},
         no_clients=LOCKED
         if not (is_open or login)
-        else ("a stream has at most 5 replicas" if len(servers) > 5 else ""),
+        else (
+            "the cluster has more than 5 servers, but a stream can have at most 5 replicas" if len(servers) > 5 else ""
+        ),
     )
 
 

@@ -105,7 +105,7 @@ class NatsLog:
         elif record.level is not None and record.time is not None:
             self._at = HostTime(wall_ns=record.time.ns, error_ns=1000)
         elif _LINE_START.match(record.line):
-            yield UnreadableLine(line[:LINE_MAX], "it is not a line of a NATS server's log")
+            yield UnreadableLine(line[:LINE_MAX], "the line is not in the NATS log format")
             return
         yield from self._reader.read(record, self._at)
 

@@ -36,7 +36,7 @@ def create_streams(address: Address, count: int, replicas: int) -> str:
     for number in range(1, count + 1):
         while problem := _try_create(session, f"S{number}", replicas):
             if time.monotonic() > deadline:
-                raise NatsError(f"S{number} cannot be created: {problem}")
+                raise NatsError(f"cannot create the stream S{number}: {problem}")
             time.sleep(PAUSE_S)
     return f"{count} streams"
 

@@ -67,7 +67,9 @@ def program(version: str) -> bytes:
 
 def _archive(version: str) -> pypi.PyPIArchive:
     if version == DEBIAN_VERSION:
-        raise UsageError(f"{PROGRAM} {version} is not installed here", remedy=f"Install Debian's package {PROGRAM}.")
+        raise UsageError(
+            f"{PROGRAM} {version} is not installed on this machine", remedy=f"Install the Debian package {PROGRAM}."
+        )
     return pypi.fetch_release(PROJECT, version, _pinned())
 
 

@@ -49,7 +49,9 @@ _RESERVED_KEYS = {
     **dict.fromkeys(("jetstream.store*", "jetstream.enable*"), SET_BY_RUN),
     **dict.fromkeys(("debug", "log_file", "logfile", "logtime", "*syslog"), LOG_IS_PARSED),
     **dict.fromkeys(("tls", "authorization", "operator*", "resolver", "no_auth_user"), PLAIN_CLIENTS),
-    **dict.fromkeys(("include", "*.include"), "a run cannot check another file; copy its lines into config"),
+    **dict.fromkeys(
+        ("include", "*.include"), "Onethrone cannot check included files; copy their lines into the `config` setting"
+    ),
 }
 _TOKEN = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|(?:#|//).*|[{}\[\],;\n]|[^\s{}\[\],;:="'](?:://|[^\s{}\[\],;:=])*""")
 
@@ -74,7 +76,7 @@ class NatsSettings(SystemSettings, frozen=True):
 
     def problems(self) -> Sequence[str]:
         return [
-            *(["client_port is the same as peer_port"] if self.peer_port == self.client_port else []),
+            *(["client_port must be different from peer_port"] if self.peer_port == self.client_port else []),
             *flag_problems(self.flags, _RESERVED_FLAGS),
             *option_problems("config", config_keys(self.config), _RESERVED_KEYS),
         ]

@@ -88,14 +88,17 @@ class Nats:
     """NATS JetStream, with a leader for each stream; nats@VERSION fetches a release from PyPI."""
 
     Settings = NatsSettings
-    OLDEST_RELEASES = (OldestRelease("NATS", "2.9", "Onethrone does not know the Raft log of older releases."),)
+    OLDEST_RELEASES = (OldestRelease("NATS", "2.9", "Onethrone cannot parse the Raft log messages of older releases."),)
 
     def __init__(self, settings: NatsSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._nodes = ensemble.nodes
         self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
         if 0 < len(ensemble.nodes) < settings.replicas:
-            raise UsageError(f"{settings.replicas} replicas of a stream need as many hosts, not {len(ensemble.nodes)}")
+            raise UsageError(
+                f"streams with {settings.replicas} replicas need at least {settings.replicas} hosts, but the run has "
+                f"{len(ensemble.nodes)}"
+            )
         self._sha256 = "" if self._members or not ensemble.nodes else release.sha256(settings.version)
         self._vote_files = {host: vote_files.VoteFiles(self._identity(host)) for host in ensemble.nodes}
 
@@ -110,17 +113,15 @@ class Nats:
                 "convergence",
                 "within",
                 3 * ELECTION_S + settings.reconnect_s,
-                f"3 elections of 9 s each + {settings.reconnect_s:g} s until a connection that was cut works again",
+                f"3 elections of 9 s each + {settings.reconnect_s:g} s for connections to recover after a partition",
             ),
             GuaranteeSpec("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
             GuaranteeSpec("linearizable"),
-            GuaranteeSpec(
-                "leader-history", "reported", why="NATS's log does not say how long the voters' histories are"
-            ),
+            GuaranteeSpec("leader-history", "reported", why="NATS does not log how up to date each voter is"),
         ]
         if not release.at_least(settings.version, 2, 10):
             guarantees.append(
-                GuaranteeSpec("evidence", "reported", why="voters name the term before the one that they vote in")
+                GuaranteeSpec("evidence", "reported", why="before NATS 2.10, a vote response carries the previous term")
             )
         return Profile(
             "nats",
@@ -148,7 +149,7 @@ class Nats:
             },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"NATS {settings.version}",
-            reports_from="the debug log of NATS, whose wording may differ in this release",
+            reports_from="the NATS debug log, whose messages may differ in this release",
         )
 
     def server(self, host: str) -> ServerSpec:

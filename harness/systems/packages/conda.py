@@ -75,7 +75,7 @@ def install(package: str, version: str, host: Platform, folder: Path) -> Content
 
 def _solver(subject: str, package: str, machine: str, **options: str) -> dict[str, Any]:
     if machine not in _SUBDIRS:
-        raise UnavailableProgram(f"conda-forge has no programs for the architecture {machine!r}")
+        raise UnavailableProgram(f"conda-forge has no packages for the architecture {machine!r}")
     cache = str(user_dirs.cache() / "conda-forge")
     request = {"channel": channel(), "cache": cache, "package": package, "subdir": _SUBDIRS[machine], **options}
     command = [sys.executable, "-P", "-m", f"{__name__}_solver", json.dumps(request)]
@@ -83,12 +83,12 @@ def _solver(subject: str, package: str, machine: str, **options: str) -> dict[st
         with progress.working(f"downloading {subject}", at_most_s=DEADLINE_S):
             child = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:
-        raise UnavailableProgram(f"{subject} did not come from conda-forge within {DEADLINE_S} s") from None
+        raise UnavailableProgram(f"downloading {subject} from conda-forge timed out after {DEADLINE_S} s") from None
     if child.returncode:
         reason = " ".join(child.stderr.split())[-600:] or f"exit status {child.returncode}"
         raise UnavailableProgram(
             f"{subject} cannot be fetched from conda-forge: {reason}",
-            remedy=f"If {channel()} is out of reach, set HTTPS_PROXY, SSL_CERT_FILE or {MIRROR_VARIABLE}.",
+            remedy=f"If {channel()} is unreachable, set HTTPS_PROXY, SSL_CERT_FILE or {MIRROR_VARIABLE}.",
         )
     answer: dict[str, Any] = json.loads(child.stdout)
     if not answer["releases"]:

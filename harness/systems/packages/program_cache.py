@@ -172,10 +172,12 @@ def locked(scratch: Path, subject: str) -> Iterator[None]:
     """Give the block an empty folder, after any other process has finished with it.  Raises OSError and UsageError."""
     deadline = time.monotonic() + 2 * DEADLINE_S
     with contextlib.ExitStack() as stack:
-        with progress.working(f"waiting for another process that fetches {subject}", at_most_s=2 * DEADLINE_S):
+        with progress.working(f"waiting for another process to fetch {subject}", at_most_s=2 * DEADLINE_S):
             while not _lock_new(scratch, stack):
                 if time.monotonic() > deadline:
-                    raise UsageError(f"another process has been fetching {subject} for {2 * DEADLINE_S} s")
+                    raise UsageError(
+                        f"timed out after {2 * DEADLINE_S} s waiting for another process to fetch {subject}"
+                    )
                 time.sleep(0.05)
         stack.callback(_delete, scratch)
         yield
@@ -301,4 +303,6 @@ def no_such_release(package: str, version: str, where: str, released: Sequence[s
     """The error for a version that is not among the `released` ones, with its neighbors."""
     older = [other for other in released if version_key(other) < version_key(version)]
     near = [*older[-NEAR:], *[other for other in released if other not in older][:NEAR]]
-    return UnavailableProgram(f"{where} has no {package} {version}", remedy=f"The nearest releases: {', '.join(near)}.")
+    return UnavailableProgram(
+        f"{where} has no {package} {version}", remedy=f"The closest available releases are {', '.join(near)}."
+    )

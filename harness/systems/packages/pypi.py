@@ -50,7 +50,9 @@ _VARIES = re.compile(r"__pycache__|\.dist-info/")
 _LISTED = "Available versions: "
 BUILD_LINES, LINE_MAX = 15, 300
 """Maximum number of lines of a failed build that an error quotes, and of characters in each."""
-_REACH_REMEDY = "Check the network, or set HTTPS_PROXY, PIP_CERT or PIP_INDEX_URL. Offline, set PIP_NO_INDEX=1."
+_REACH_REMEDY = (
+    "Check your network, or set HTTPS_PROXY, PIP_CERT or PIP_INDEX_URL. To work offline, set PIP_NO_INDEX=1."
+)
 _PIP = """
 import json, runpy, sys
 from pip._vendor.packaging.markers import Marker
@@ -91,13 +93,15 @@ def fetch_release(project: str, version: str, pinned: Mapping[str, str]) -> PyPI
         The archive in the cache.
 
     Raises:
-        UsageError: The version does not exist, PyPI is out of reach, or the hash is not the pinned one.
+        UsageError: The version does not exist, PyPI is unreachable, or the hash is not the pinned one.
     """
     if not _VERSION.fullmatch(version):
-        raise UsageError(f"version: {version!r} is not a version, such as 2.12.3")
+        raise UsageError(f"version: must be a version number such as 2.12.3, not {version!r}")
     archive = _cached_archive(project, version)
     if archive.sha256 != pinned.get(version, archive.sha256):
-        raise UsageError(f"{archive.path} is not the {project} {version} that we know: remove it, and try again")
+        raise UsageError(
+            f"{archive.path} does not have the expected checksum for {project} {version}; delete it and try again"
+        )
     return archive
 
 
@@ -127,7 +131,7 @@ def list_releases(project: str) -> tuple[str, ...]:
         Every version except pre-releases, oldest first.
 
     Raises:
-        UsageError: The project does not exist, or PyPI is out of reach.
+        UsageError: The project does not exist, or PyPI is unreachable.
     """
     output = _pip(f"the list of releases of {project}", "index", "versions", "--ignore-requires-python", project)
     listed = next((line for line in output.splitlines() if line.startswith(_LISTED)), _LISTED).removeprefix(_LISTED)
@@ -219,7 +223,7 @@ def _pip(subject: str, *arguments: str, markers: Mapping[str, str] | None = None
                 )
         except subprocess.TimeoutExpired:
             raise UnavailableProgram(
-                f"{subject} did not come from PyPI within {DEADLINE_S} s", remedy=_REACH_REMEDY
+                f"downloading {subject} from PyPI timed out after {DEADLINE_S} s", remedy=_REACH_REMEDY
             ) from None
         log = re.sub(r"(?m)^\d{4}-\S+ ", "", file.read())
     if pip.returncode:
@@ -237,8 +241,8 @@ def _failure(subject: str, log: str, stderr: str) -> UnavailableProgram:
         step, *output = before.rpartition("Running command ")[2].splitlines()
         lines = [f"  {line.strip()[:LINE_MAX]}" for line in output if line.strip()][-BUILD_LINES:]
         return UnavailableProgram(
-            "\n".join([f"the build of {subject}, or of a dependency, failed ({step}):", *lines]),
-            remedy="Install what the build needs on this machine, or choose a release that has a wheel.",
+            "\n".join([f"building {subject} or one of its dependencies failed ({step}):", *lines]),
+            remedy="Install the build dependencies on this machine, or choose a release that has a wheel.",
         )
     lines = stderr.strip().splitlines() or ["pip gave no reason"]
     errors = [line.removeprefix("ERROR: ")[:LINE_MAX] for line in lines if line.startswith("ERROR")] or lines[-1:]

@@ -27,8 +27,11 @@ def require(source: Path) -> None:
     if not (os.path.isfile(source) or os.path.isdir(source)):
         remedy = "Build it, or correct the path."
         if provenance.in_run(source):
-            remedy = "A run does not include its uploads. Ask its sender for the build, or build it, and put it there."
-        raise UnavailableProgram(f"there is no file or folder {source} to upload", remedy=remedy)
+            remedy = (
+                "A run's folder does not include uploaded programs. Build the program, or ask whoever sent you the "
+                "run for it, and put it at that path."
+            )
+        raise UnavailableProgram(f"cannot upload {source}: no such file or folder", remedy=remedy)
 
 
 def sha256(source: Path) -> str:
@@ -61,7 +64,9 @@ def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Content
         if source.suffix == ".py" and target.suffix != ".py":  # so that it can be imported, too
             (folder / f"{name}.py").symlink_to(name)
     if sha256(target) != expected_sha256:
-        raise UnavailableProgram(f"{source} changed while it was copied", remedy="Wait for its build to finish.")
+        raise UnavailableProgram(
+            f"{source} changed while it was being copied", remedy="Wait for the build to finish, and try again."
+        )
     return Contents("", expected_sha256)
 
 
@@ -81,7 +86,7 @@ def contents(source: Path) -> Iterator[Path]:
             if count > FILES_MAX or size > BYTES_MAX:
                 raise UnavailableProgram(
                     f"{source} is too large to upload: over {BYTES_MAX >> 30} GB, or over {FILES_MAX:,} files",
-                    remedy="Name the folder that has only the program.",
+                    remedy="Upload a folder that contains only the program.",
                 )
             yield path
 

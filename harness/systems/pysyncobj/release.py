@@ -55,7 +55,7 @@ def _library(version: str) -> dict[str, bytes]:
                 if file is not None:
                     files[path] = file.read()
     except (OSError, EOFError, tarfile.TarError) as error:
-        raise UsageError(f"{release.path} cannot be read: {error}; remove it, and try again") from None
+        raise UsageError(f"{release.path} cannot be read: {error}; delete it and try again") from None
     if f"{PROJECT}/__init__.py" not in files:
-        raise UsageError(f"{release.path} does not hold the library {PROJECT}")
+        raise UsageError(f"{release.path} does not contain the {PROJECT} library")
     return files

@@ -65,10 +65,10 @@ def true_time_ns() -> int:
 
 
 REFUSED = {
-    FAIL_REASON.QUEUE_FULL: "the queue of commands is full",
+    FAIL_REASON.QUEUE_FULL: "the command queue is full",
     FAIL_REASON.MISSING_LEADER: "there is no leader",
-    FAIL_REASON.NOT_LEADER: "it was sent to a server that does not lead",
-    FAIL_REASON.REQUEST_DENIED: "the leader denied it",
+    FAIL_REASON.NOT_LEADER: "the server is not the leader",
+    FAIL_REASON.REQUEST_DENIED: "the leader denied the request",
 }
 """Reasons after which no server has the command in its journal."""
 
@@ -192,7 +192,7 @@ class Session(socketserver.StreamRequestHandler):
         if operation == "write":
             return self.replicate(self.registers.put, value)
         if operation != "read_all":
-            return {"refused": "there is no such request: " + operation}
+            return {"refused": "unknown request: " + operation}
         response = self.replicate(self.registers.catch_up)
         return {"done": list(self.registers.values)} if "done" in response else response
 

@@ -114,11 +114,11 @@ class PySyncObjSettings(SystemSettings, frozen=True):
         try:
             problems = extra_options.option_problems("config", self.options, _RESERVED)
         except (ValueError, TypeError, RecursionError):
-            problems = ["config: write one option on each line, as in logCompactionMinEntries = 100"]
+            problems = ["config: must be TOML with one option per line, such as logCompactionMinEntries = 100"]
         if not self.raft_min_timeout_s < self.raft_max_timeout_s <= 3.5:
-            problems.append("raft_min_timeout_s has to be less than raft_max_timeout_s, which is at most 3.5")
+            problems.append("raft_min_timeout_s must be less than raft_max_timeout_s, which must be at most 3.5")
         if self.peer_port == self.client_port:
-            problems.append("client_port is the same as peer_port")
+            problems.append("client_port must be different from peer_port")
         return problems
 
 
@@ -127,7 +127,9 @@ class PySyncObj:
 
     Settings = PySyncObjSettings
     OLDEST_RELEASES = (
-        OldestRelease("pysyncobj", "0.3.5", "Older releases lack the transport class that shows their votes."),
+        OldestRelease(
+            "pysyncobj", "0.3.5", "Older releases do not have the transport class that Onethrone uses to observe votes."
+        ),
     )
 
     def __init__(self, settings: PySyncObjSettings, ensemble: Ensemble) -> None:
@@ -147,8 +149,10 @@ class PySyncObj:
                 "5 * raft_max_timeout_s + connection_retry_s + 1 s",
             ),
             GuaranteeSpec("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
-            GuaranteeSpec("evidence", "reported", why="the library does not name the voters of a leader"),
-            GuaranteeSpec("leader-history", "reported", why="the library does not name the voters of a leader"),
+            GuaranteeSpec("evidence", "reported", why="pysyncobj does not report which servers voted for a leader"),
+            GuaranteeSpec(
+                "leader-history", "reported", why="pysyncobj does not report which servers voted for a leader"
+            ),
         )
         timing |= extra_options.recorded(settings)
         return Profile(

@@ -159,13 +159,13 @@ class DriverRegisters(_HostSession):
             reason = _excerpt(" ".join(words)) or "no reason given"
             raise OperationFailed(reason) if outcome == "fail" else self._fail(reason)
         if operation in ("read_all", "append"):
-            fits, expected = all(map(_NUMBER.fullmatch, words)), "`ok` and the values"
+            fits, expected = all(map(_NUMBER.fullmatch, words)), "`ok` followed by the values"
         else:
             fits, expected = words in ([], [str(value)]), "`ok`" if operation == "write" else f"`ok {value}`, `ok`"
         if outcome != "ok" or not fits:
             raise self._fail(
-                f"the client answered `{operation}` with {_excerpt(response.stdout)!r}, not with {expected}, "
-                "`fail REASON` or `info REASON`"
+                f"the client answered `{operation}` with {_excerpt(response.stdout)!r}; expected {expected}, `fail "
+                "REASON` or `info REASON`"
             )
         return [int(word) for word in words]
 
@@ -192,7 +192,7 @@ class CommandRegisters(_HostSession):
         response = self._call("read", value, self._deadline_s)
         if response.stdout.strip():
             if set(parse_values(response.stdout) or ()) != {value}:
-                raise self._fail(f"`read` printed {_excerpt(response.stdout)!r}, not {value} or nothing")
+                raise self._fail(f"`read` printed {_excerpt(response.stdout)!r}, but must print {value} or nothing")
             if (warning := _warning(response)) not in self._warnings:
                 self._warnings.clear()
                 self._warnings.add(warning)
@@ -204,9 +204,8 @@ class CommandRegisters(_HostSession):
         response = self._call("append", value, self._deadline_s, key)
         values = parse_values(response.stdout)
         if values is None or (value and value not in values):  # of `push; print`, only the second may have worked
-            raise self._fail(
-                f"`append` printed {_excerpt(response.stdout)!r}, not the list{' with the value' * bool(value)}"
-            )
+            expected = "the list, including the appended value" if value else "the list"
+            raise self._fail(f"`append` printed {_excerpt(response.stdout)!r}, but must print {expected}")
         if not values:
             self._check_stderr("append", response)
         return values
@@ -214,14 +213,14 @@ class CommandRegisters(_HostSession):
     def _check_stderr(self, operation: str, response: Response) -> None:
         """A pipeline prints nothing, and exits with 0, when its first command fails."""
         if (warning := _warning(response)) and warning not in self._warnings:
-            raise self._fail(f"`{operation}` exited with 0, but printed on stderr: {_excerpt(response.stderr)}")
+            raise self._fail(f"`{operation}` exited with 0, but wrote to stderr: {_excerpt(response.stderr)}")
 
     def read_all(self, deadline_s: float) -> list[int]:
         stdout = self._call("read_all", 0, deadline_s).stdout
         values = parse_values(stdout)
         if values is None:
             stray = next((line for line in stdout.splitlines() if parse_values(line) is None), stdout)
-            raise self._fail(f"`read_all` printed {_excerpt(stray)!r}, not only values")
+            raise self._fail(f"`read_all` printed {_excerpt(stray)!r}, but must print only values")
         return values
 
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> Response:

@@ -132,7 +132,7 @@ class Client:
             with contextlib.suppress(OSError):  # it has exited, which the next step reports
                 self._stdin.write(f"{request}\n".encode())
         elif self._receive(output, deadline, bytes_max, session):
-            raise NoAnswer(f"the client printed a line that nobody asked for: {_quote(output)}")
+            raise NoAnswer(f"the client printed a line without being sent a request: {_quote(output)}")
         while b"\n" not in output[-(1 << 16) :]:
             if not self._receive(output, deadline, bytes_max, session):
                 code, stderr = self._exit(EXIT_S)
@@ -253,8 +253,8 @@ class DriverPool:
             answer = driver.ask("read 0", START_S, OUTPUT_MAX)
             if answer.split() != ["ok"] and answer.split()[:1] != ["fail"]:
                 raise NoAnswer(
-                    f"the client answered `read 0` with {answer[:QUOTED_MAX]!r}; nobody writes that value, so the "
-                    "answer is `ok` alone, or `fail REASON`"
+                    f"the client answered `read 0` with {answer[:QUOTED_MAX]!r}; the value 0 is never written, so the "
+                    "answer must be just `ok`, or `fail REASON`"
                 )
         except NoAnswer:
             driver.close()

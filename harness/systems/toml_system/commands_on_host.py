@@ -270,15 +270,15 @@ class Commands:
 
         path = os.path.join(self.folder, name)
         if os.path.isdir(path):
-            return f"{name} of log_files is a folder"
+            return f"{name} (listed in log_files) is a folder"
         if os.path.exists(path):
             denied = self.output(f"test -r {shlex.quote(path)}", POLL_DEADLINE_S)[0] == 1
-            return f"{name} of log_files cannot be read by the user {self.config['user']}" if denied else ""
+            return f"{name} (listed in log_files) cannot be read by the user {self.config['user']}" if denied else ""
         folder, missing = os.path.split(name)
         others = next(os.walk(os.path.dirname(path)), ("", [], []))[2]
         close = difflib.get_close_matches(missing, others, 1, cutoff=0.75)
         guess = f" (did you mean {os.path.join(folder, close[0])}?)" if close else ""
-        return f"{name} of log_files does not exist{guess}"
+        return f"{name} (listed in log_files) does not exist{guess}"
 
     def _answers(self) -> Iterator[str | None]:
         """The answers to polls.  A driver that misses one is replaced, or its late answer would pass for the next."""
@@ -453,7 +453,7 @@ def supervise(server: subprocess.Popen[bytes]) -> None:
             server.wait(LOG_PERIOD_S)
         reap_daemons(server)
         if os.fstat(1).st_size > LOG_MAX:
-            log_event(ended=f"its log, including the answers to polls, is over our limit of {LOG_MAX >> 20} MB")
+            log_event(ended=f"its log, including the poll output, exceeded Onethrone's limit of {LOG_MAX >> 20} MB")
             server.kill()
             server.wait()
 
@@ -484,7 +484,7 @@ def main(config_path: str, *wrappers: str) -> int:
     try:
         commands = Commands(config_path)
     except KeyError as error:
-        print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
+        print(f"the user that should run the commands does not exist on this host: {error}", file=sys.stderr)
         return 1
     if wrappers == (CHECK_LOG,):
         print("; ".join(filter(None, map(commands.log_file_problem, commands.config["log_files"]))))

@@ -43,18 +43,18 @@ def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec
         == "reported"
     ):
         why = (
-            f"{file.name} does not claim it"
+            f"{file.name} does not guarantee it"
             if guarantee in _declarable()
-            else "a system file cannot provide the data for it"
+            else "a system file cannot provide the data needed to check it"
         )
         return GuaranteeSpec(guarantee, "reported", deadline_s, why=why)
     if not catalog.guarantees()[guarantee].deadline:
         return GuaranteeSpec(guarantee)
-    deadline_s, formula = file.deadline_s(guarantee) or deadline_s, source or "as its file claims"
+    deadline_s, formula = file.deadline_s(guarantee) or deadline_s, source or "declared in the system file"
     if file.poll.command and file.log_patterns.keys() - {"error", "alias"}:  # a line of the log can void one answer
-        deadline_s, formula = deadline_s + 2 * file.poll.every_s, f"{formula}, and the time of two polls"
+        deadline_s, formula = deadline_s + 2 * file.poll.every_s, f"{formula}, plus two poll intervals"
     elif file.poll.command:
-        deadline_s, formula = deadline_s + file.poll.every_s, f"{formula}, and the time between two polls"
+        deadline_s, formula = deadline_s + file.poll.every_s, f"{formula}, plus one poll interval"
     return GuaranteeSpec(guarantee, "within", deadline_s, formula)
 
 
@@ -74,17 +74,21 @@ def problems(file: SystemFile) -> Iterator[Problem]:
     for name, value in file.guarantees.items():
         if (whole := catalog.declared_as(name)) != name:
             yield Problem(
-                "guarantees", name, f"is claimed with {whole}; leave it out, and list exceptions in known_limits"
+                "guarantees",
+                name,
+                f"is part of the guarantee {whole}; remove this key, and list any exceptions in known_limits",
             )
         elif name in catalog.guarantees_of(AMONG_SERVERS) and name not in declarable:
-            yield Problem("guarantees", name, "needs a plug-in: patterns cannot provide the data to judge it")
+            yield Problem(
+                "guarantees", name, "needs a Python plug-in, because patterns cannot provide the data to check it"
+            )
         elif name not in declarable:
-            yield Problem("guarantees", name, f"there is no such promise{toml.did_you_mean(name, declarable)}")
+            yield Problem("guarantees", name, f"unknown guarantee{toml.did_you_mean(name, declarable)}")
         elif declarable[name].deadline and not 0 < (file.deadline_s(name) or 0) <= 86_400:
-            yield Problem("guarantees", name, f'needs the longest time that it may take, as in "10s", not {value!r}')
+            yield Problem("guarantees", name, f'must be a deadline such as "10s", not {value!r}')
         elif not (declarable[name].deadline or name in limited or value in (words := _WORDS.get(name, ("always",)))):
-            limit = ', or with [replication] a limit such as "5s"' if name in LIMITS.values() else ""
-            yield Problem("guarantees", name, f"needs {' or '.join(map(json.dumps, words))}{limit}, not {value!r}")
+            limit = ' (or, with [replication], a limit such as "5s")' if name in LIMITS.values() else ""
+            yield Problem("guarantees", name, f"must be {' or '.join(map(json.dumps, words))}{limit}, not {value!r}")
     for name, guarantee in declarable.items():
         if name in file.guarantees:
             yield from (Problem("guarantees", name, why) for why in _unmet_needs(file, guarantee))
@@ -116,22 +120,22 @@ def _unmet_needs(file: SystemFile, guarantee: Guarantee) -> list[str]:
     requirements: dict[Need, tuple[bool, str]] = {
         "epochs": (
             has_epochs or file.replication is not None,  # writes prove two primaries
-            "needs a group epoch in [patterns] leads, to show what a server leads",
+            "needs a named group `epoch` in [patterns] leads, to capture the leader's epoch",
         ),
-        "restarts": (has_epochs, "needs a group epoch in [patterns], to show which epoch a server is in"),
-        "votes": (has_votes, "needs [patterns] votes, to show them"),
+        "restarts": (has_epochs, "needs a named group `epoch` in [patterns], to capture each server's current epoch"),
+        "votes": (has_votes, "needs a `votes` pattern in [patterns], to capture each server's votes"),
         "disk": (
             bool((file.stored.epoch and has_epochs) or (file.stored.votes and has_votes)),
-            "needs [stored] and [patterns] that both show epochs, or both show votes",
+            "needs both [stored] and [patterns] to capture epochs, or both to capture votes",
         ),
-        "clients": (file.clients is not None, "needs [clients], to write and read values"),
+        "clients": (file.clients is not None, "needs a [clients] table, to write and read values"),
         "appends": (
             file.clients is None or bool(file.clients.command or file.clients.append),
-            "needs [clients] append, to add a value to a list",
+            "needs an `append` command in [clients], to add a value to a list",
         ),
         "step-downs": (
             bool(file.sources("no_leader", "steps_down")),
-            "needs a pattern steps_down or no_leader, to show a leader giving up",
+            "needs a `steps_down` or `no_leader` pattern, to detect when a leader steps down",
         ),
     }
     is_known = file.compose and not file.sources("leads")  # a known system has its own reader and clients

@@ -27,9 +27,13 @@ def problems(programs: Mapping[str, Program], log_files: Sequence[str]) -> Itera
     """What is wrong with a file's use of images."""
     names = [name for name, program in programs.items() if program.image]
     for name in names[1:]:
-        yield Problem("programs", name, f"a server runs in one image, and {names[0]} is one already")
+        yield Problem("programs", name, f"only one program can be an image, and {names[0]} already is one")
     if names and any(name.startswith("/") for name in log_files):
-        yield Problem("", "log_files", "cannot be in the image; log to stdout, or to a path in the working directory")
+        yield Problem(
+            "",
+            "log_files",
+            "files inside the image cannot be read; log to stdout, or to a path in the working directory",
+        )
 
 
 def container_of(programs: Mapping[str, Program], user: str, directory: str, *, uses_folder: bool) -> Container | None:

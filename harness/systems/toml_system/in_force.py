@@ -104,9 +104,7 @@ def ask(file: SystemFile, hosts: Mapping[str, Run], env: Mapping[str, str] | Non
             problem = error.problem.removeprefix(f"{error.host}: ")
             return FailedAnswer(no_deadlines=f"the settings of {name} could not be read ({problem})")
         except (msgspec.DecodeError, RecursionError) as error:
-            return FailedAnswer(
-                no_deadlines=f"the command under [in_force] printed no valid answer on {name} ({error})"
-            )
+            return FailedAnswer(no_deadlines=f"the [in_force] command printed invalid output on {name} ({error})")
 
     return dict(zip(hosts, signals.thread_map(answer, hosts), strict=True))
 
@@ -125,7 +123,8 @@ def combined(
     voters = sum(one.votes for one in every if one.voters)
     if (configured := max((one.voters for one in every), default=0)) != voters:
         no_deadlines = (
-            no_deadlines or f"its configuration has {plural(configured, 'voter')}, and {voters} of them were found"
+            no_deadlines
+            or f"the cluster is configured with {plural(configured, 'voter')}, but Onethrone found {voters}"
         )
     named = {name for one in every for name in one.coordinators}
     coordinators = [name for name, one in answers.items() if one.decides]
@@ -162,10 +161,10 @@ def _settings(file: SystemFile, answers: Mapping[str, Answer]) -> dict[str, Valu
         values: list[Any] = [one.settings[key] for one in answers.values() if key in one.settings]
         kind: type = type(file.settings.get(key))
         if key not in file.settings or not all(fits(kind, value) for value in values):
-            expected = "a single word" if kind is str else "like its default under [settings]"
-            raise UsageError(f"the command under [in_force] printed a value of {key[:40]!r} that is not {expected}")
+            expected = "a single word" if kind is str else "valid for the type of its default in [settings]"
+            raise UsageError(f"the [in_force] command printed a value for {key[:40]!r} that is not {expected}")
         if kind is str and len(set(values)) > 1:
-            raise UsageError(f"its servers differ in {key} ({', '.join(sorted(set(values)))})")
+            raise UsageError(f"the servers have different values for {key} ({', '.join(sorted(set(values)))})")
         settings[key] = all(values) if kind is bool else kind(max(values))
     return settings
 
@@ -209,19 +208,27 @@ def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> Assum
     """What servers that we attach to show.  Raises UsageError if they do not, since any bound could then be wrong."""
     hosts = {host: server.run for host, server in servers.items() if server.run}
     if not (file.in_force.command and hosts):
-        notes = ("a run reads the settings in force, so its bounds may differ",) if file.in_force.command else ()
+        notes = (
+            ("a real run reads the servers' effective settings, so its deadlines may differ",)
+            if file.in_force.command
+            else ()
+        )
         return AssumedTable(ports=file.ports, notes=notes)
     answers = ask(file, hosts)
     assumed = combined(file, answers, {host: one.names for host, one in answers.items()})
-    problems = [f"{host} has no vote, so leave it out" for host, one in answers.items() if not one.votes]
+    problems = [f"{host} is not a voting member, so leave it out" for host, one in answers.items() if not one.votes]
     if len(groups := shards(answers)) > 1:
-        problems.append(f"these servers are of {len(groups)} shards, so list only one, such as {join_names(groups[0])}")
-    problems += ["its servers are no cluster yet"] if assumed.unformed else []
+        problems.append(
+            f"these servers belong to {len(groups)} shards; list the servers of only one shard, such as "
+            f"{join_names(groups[0])}"
+        )
+    problems += ["the servers have not formed a cluster yet"] if assumed.unformed else []
     if problem := next(filter(None, [assumed.no_deadlines, *problems]), ""):
         remedy = (
-            "Or copy the system file (`onethrone system init --from NAME`), remove [in_force], and fill in [settings]."
+            "Alternatively, copy the system file with `onethrone system init --from NAME`, remove [in_force], and "
+            "enter the servers' settings in [settings]."
         )
-        raise UsageError(problem, where=WHERE, remedy=f"Correct that. {remedy}")
+        raise UsageError(problem, where=WHERE, remedy=f"Fix this and try again. {remedy}")
     values = [f"{key} = {value}" for key, value in assumed.settings.items()]
-    notes = (f"the servers have {join_names(values)}",) if values else ()
+    notes = (f"the servers are configured with {join_names(values)}",) if values else ()
     return msgspec.structs.replace(assumed, notes=(*notes, *assumed.notes))

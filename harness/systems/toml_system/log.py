@@ -50,7 +50,7 @@ PARTIAL_MAX = 256 << 10
 
 WHEN_READ = HostTime()
 _IMPLIED = StateReport(WHEN_READ, "FOLLOWING", extra={"implied": True})
-_BAD_EPOCH = "its epoch is not a whole number"
+_BAD_EPOCH = "the captured epoch is not an integer"
 
 
 class _OwnLine(TypedDict, total=False):
@@ -173,7 +173,9 @@ class PatternLogParser:
         try:
             yield from self._event(msgspec.json.decode(own_line, type=_OwnLine))
         except (*JSON_ERRORS, KeyError):
-            yield UnreadableLine(line[:LINE_MAX], "the server's own output is mixed into it")
+            yield UnreadableLine(
+                line[:LINE_MAX], "the server's output is interleaved with one of Onethrone's own records"
+            )
 
     def has_matched(self, line: str) -> bool:
         """Whether a pattern matched the latest line, or that is one of our own."""
@@ -242,11 +244,12 @@ class PatternLogParser:
         self._silent_s = 0.0 if self._silent_s is None else self._silent_s + waited_s
         if self._silent_s > SILENT_S:
             self._silent_s = 0.0
-            reason = "no pattern matches"
+            reason = "no pattern matches its output"
             if text is None:
                 reason = "the command timed out, printed too much, or could not start"
             yield UnreadableLine(
-                (text or "")[:LINE_MAX], f"for {SILENT_S:g} s no poll showed the server's state: {reason}"
+                (text or "")[:LINE_MAX],
+                f"the [poll] command did not show the server's state for {SILENT_S:g} s: {reason}",
             )
 
     def _apply_alias_and_error(self, update: Update, text: str) -> Iterator[ReportedError]:
@@ -315,4 +318,6 @@ class PatternLogParser:
 
     def _unknown_candidate(self, name: str) -> Iterator[UnreadableLine]:
         if "votes" in self._guarantees:
-            yield UnreadableLine(name, f"it votes for {name!r}, which is the name of no server; see `aliases`")
+            yield UnreadableLine(
+                name, f"the server voted for {name!r}, which is not a known server name; see `aliases`"
+            )

@@ -41,21 +41,36 @@ _NAME = re.compile(r"""[^\s,"']+""")
 def problems(table: MembershipTable, step_down: str) -> Iterator[Problem]:
     yield from out_of_range(table, "membership")
     for key, is_given, what in (
-        ("list", table.list, "prints the members as this server knows them"),
-        ("add", table.add or table.add_learner, 'adds {member_id}; if a server joins by itself, write add = "true"'),
+        ("list", table.list, "lists the members that this server knows about"),
+        (
+            "add",
+            table.add or table.add_learner,
+            'adds {member_id} (if a new server joins on its own, write add = "true")',
+        ),
         ("remove", table.remove, "removes {member_id}"),
-        ("promote", table.promote or not table.add_learner, "makes a voter of the learner that add_learner has added"),
-        ("add_learner", table.add_learner or not table.promote, "adds the learner that promote makes a voter"),
+        ("promote", table.promote or not table.add_learner, "promotes the learner that add_learner has added"),
+        (
+            "add_learner",
+            table.add_learner or not table.promote,
+            "adds a learner, which promote then turns into a voter",
+        ),
     ):
         if not is_given or str(is_given).isspace():
-            yield Problem("membership", key, f"is missing: the command that {what}")
+            yield Problem("membership", key, f"is missing; set it to the command that {what}")
     if not (table.removes_leader or step_down):
-        yield Problem("membership", "removes_leader", "needs step_down, the command that makes a leader step down")
+        yield Problem(
+            "membership",
+            "removes_leader",
+            "can only be false if you also set `step_down`, the command that makes the leader step down",
+        )
     for key in ("list", "start"):
         if name := next((name for name in OF_MEMBER if f"{{{name}}}" in getattr(table, key)), ""):
-            yield Problem("membership", key, f"{{{name}}} has a value only in {', '.join(KEYS.values())}")
+            yield Problem("membership", key, f"{{{name}}} can only be used in {', '.join(KEYS.values())}")
     if table.remove and not any(f"{{{name}}}" in table.remove for name in (*OF_MEMBER, "peers", "others")):
-        message = "needs {member_id} or the like, for the server that leaves; {id} is the one that runs the command"
+        message = (
+            "must name the server to remove, with a placeholder such as {member_id}; {id} is the server that runs "
+            "the command"
+        )
         yield Problem("membership", "remove", message)
 
 
@@ -115,8 +130,8 @@ def parse_members(output: str, host_of: Callable[[str], str | None]) -> Members:
         if name == LEARNER:
             continue
         if (host := host_of(name)) is None:
-            raise OutcomeUnknown(f"`list` printed {name[:80]!r}, which is the name of no server; see `aliases`")
+            raise OutcomeUnknown(f"`list` printed {name[:80]!r}, which is not a known server name; see `aliases`")
         (learners if next_word == LEARNER else voters).add(host)
     if not voters:
-        raise OutcomeUnknown("`list` printed no voter")
+        raise OutcomeUnknown("`list` did not print any voting member")
     return Members(tuple(sorted(voters)), tuple(sorted(learners - voters)))

@@ -62,7 +62,7 @@ class NameIndex:
                 others = [other for other in configured if other != host and alias in configured[other]]
                 if others and not self._means_self(alias):
                     raise UsageError(
-                        f"{alias!r} would be a name of both {host} and {others[0]}",
+                        f"the alias {alias!r} would refer to both {host} and {others[0]}",
                         where="aliases",
                         remedy="Remove the alias, or capture more of the name in your patterns.",
                     )

@@ -74,13 +74,13 @@ SYMPTOM_FIELDS = dict.fromkeys(get_args(SymptomKind), ("peer", "duration", "ms")
 """The same for the keys of `[imports.symptoms]`."""
 _ALL_FIELDS = FIELDS | IMPORT_FIELDS | SYMPTOM_FIELDS
 _NEEDS_ALL = {
-    "epoch": "the number of the server's epoch",
+    "epoch": "the server's current epoch",
     "votes": "whom the server voted for, and in which epoch",
     "alias": "a name of this server",
-    "hears": "the server that is said to lead",
+    "hears": "the server that the line names as leader",
     "writer": "the name of the server that wrote the line",
-    "cluster": "the name or the id of the cluster",
-    "version": "the server's release",
+    "cluster": "the cluster's name or ID",
+    "version": "the server's version",
     "group": "the name of the group that the line is about",
 }
 """The keys whose patterns must capture all of their values, and what those mean."""
@@ -251,9 +251,11 @@ def holds(condition: str, values: Mapping[str, Any]) -> bool:
         unknown = [name for name in _fields(compiled.parsed) if name not in values]
         is_true = _is_true(compiled.search(dict(values)))
     except (JMESPathError, RecursionError, TypeError):
-        raise ValueError(f"needs a condition in JMESPath, as in \"w == 'majority'\", not {condition!r}") from None
+        raise ValueError(f"must be a JMESPath condition such as \"w == 'majority'\", not {condition!r}") from None
     if unknown:
-        raise ValueError(f"{unknown[0]} is not in [settings]; a word needs single quotes, and a number backticks")
+        raise ValueError(
+            f"{unknown[0]} is not defined in [settings]; put string literals in single quotes, and numbers in backticks"
+        )
     return is_true
 
 
@@ -319,7 +321,9 @@ class PatternSet:
         else:
             filled = {name: fill(text, lambda value: value.replace("'", "\\'")) for name, text in source.items()}
         if filled not in (source, "") and (problem := next(problems(key, filled), "")):
-            raise UsageError(f"with its placeholders filled in, it {problem}", where=f"[{self.name}] {key}")
+            raise UsageError(
+                f"after its placeholders are filled in, the pattern {problem}", where=f"[{self.name}] {key}"
+            )
         return RegexPattern(filled) if isinstance(filled, str) else JsonPattern(filled)
 
     def __bool__(self) -> bool:
@@ -437,7 +441,7 @@ def problems(key: str, source: Any) -> Iterator[str]:
     elif isinstance(source, dict) and all(isinstance(text, str) for text in source.values()):
         yield from _json_problems(key, source)
     else:
-        yield f"needs a regular expression, or a table of JMESPath expressions, not {toml.describe_value(source)}"
+        yield f"must be a regular expression or a table of JMESPath expressions, not {toml.describe_value(source)}"
 
 
 def _regex_problems(key: str, text: str) -> Iterator[str]:
@@ -448,13 +452,13 @@ def _regex_problems(key: str, text: str) -> Iterator[str]:
         yield f"is not a valid RE2 pattern: {reason.decode(errors='replace') if isinstance(reason, bytes) else reason}"
         return
     if not text.strip():
-        yield "is empty, and would match every line"
-    yield from _field_problems(key, pattern.fields, "group")
+        yield "is empty, so it would match every line"
+    yield from _field_problems(key, pattern.fields, "named group")
 
 
 def _json_problems(key: str, table: dict[str, str]) -> Iterator[str]:
     if not table:
-        yield "is empty, and would match every document"
+        yield "is empty, so it would match every JSON document"
     yield from _field_problems(key, [synonyms.canonical(name) for name in table if name != "when"], "key")
     for name, text in table.items():
         if problem := _expression_problem(text):
@@ -465,25 +469,30 @@ def _field_problems(key: str, names: list[str], noun: str) -> Iterator[str]:
     allowed = _ALL_FIELDS[key]
     for name in names:
         if name not in allowed:
-            choices = ("when, " if noun == "key" else "") + (" and ".join(allowed) or "nothing else")
-            yield f"has a {noun} {name!r}; it may have {choices}"
+            choices = ("when", *allowed) if noun == "key" else allowed
+            yield f"has an unknown {noun} {name!r} (allowed: {', '.join(choices) or 'none'})"
     needed = [name for name in allowed if name != "scope"]
     if key in _NEEDS_ALL and set(needed) - set(names):
-        yield f"needs the {noun}{'s' if len(needed) > 1 else ''} {' and '.join(needed)}: {_NEEDS_ALL[key]}"
+        nouns = f"{noun}s" if len(needed) > 1 else noun
+        listed = " and ".join(f"`{name}`" for name in needed)
+        yield f"needs the {nouns} {listed}, to capture {_NEEDS_ALL[key]}"
 
 
 def _expression_problem(text: str) -> str:
-    quotes = "write a string as 'leader', and a number or a boolean as `1` or `true`"
+    quotes = "write strings as 'leader', and numbers and booleans as `1` or `true`"
     try:
         functions = set(_functions(_compile(_PLACEHOLDER.sub("1", text)).parsed))
     except (JMESPathError, ValueError, RecursionError):
-        return f"{toml.describe_value(text)} cannot be parsed; {quotes}, and a key with a hyphen in double quotes"
+        return (
+            f"{toml.describe_value(text)} cannot be parsed; {quotes}, and put keys that contain a hyphen in double "
+            "quotes"
+        )
     # Both would be the name of a field, which is null, and equal to every other field that is missing.
     bare = _LITERAL.sub("''", text)
     if _DOUBLE_QUOTED.search(bare) or re.search(r"[=!]=\s*(true|false)\b", bare):
-        return f"it compares with the name of a field; {quotes}"
+        return f"the right side of the comparison is read as a field name; {quotes}"
     unknown = sorted(functions - set(Functions.FUNCTION_TABLE))
-    return f"there is no function {unknown[0]}()" if unknown else ""
+    return f"unknown function {unknown[0]}()" if unknown else ""
 
 
 def _functions(node: Any) -> Iterator[str]:

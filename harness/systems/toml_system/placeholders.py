@@ -80,7 +80,7 @@ def uses_names(file: object) -> bool:
 def defaults(table: Any, problems: list[Problem]) -> dict[str, Value]:
     """The valid settings of the table `[settings]`.  Each other one adds to `problems`."""
     if not isinstance(table, dict):
-        problems.append(Problem("", "settings", f"needs a table, not {toml.describe_value(table)}"))
+        problems.append(Problem("", "settings", f"must be a table, not {toml.describe_value(table)}"))
         return {}
     valid, hints = {}, {}
     for name, value in table.items():
@@ -95,13 +95,16 @@ def _problem(name: str, value: Any) -> str:
     if name in _RESERVED:
         return "this name is reserved; choose another one"
     if not _NAME.fullmatch(name):
-        return "needs a name of up to 40 lowercase letters, digits and '_', starting with a letter"
+        return "the name must start with a letter, and consist of at most 40 lowercase letters, digits and '_'"
     if name == "version" and not isinstance(value, str):
-        return f'needs a string, as in "1.10", not {toml.describe_value(value)}'
+        return f'must be a string such as "1.10", not {toml.describe_value(value)}'
     if name in EnsembleSettings.__struct_fields__ and (type(value) is not int or value < 0):
-        return f"needs a whole number, because histories know this name; not {toml.describe_value(value)}"
+        return (
+            f"must be a non-negative integer, not {toml.describe_value(value)}, because this name has a fixed meaning "
+            "in histories"
+        )
     if not isinstance(value, Value):
-        return f"needs a string, a number, or true or false, not {toml.describe_value(value)}"
+        return f"must be a string, a number or a boolean, not {toml.describe_value(value)}"
     return ""
 
 
@@ -179,7 +182,10 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
             close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)
             if close or name == "version" or path in (("start",), ("membership", "start")):
                 hint = f"did you mean {{{close[0]}}}?" if close else "is it missing from [settings]?"
-                message = f"{{{name}}} is not a placeholder, and stays as it is ({hint} If not, write {{ {name} }})"
+                message = (
+                    f"{{{name}}} is not a known placeholder, so it is left unchanged ({hint} If you mean it "
+                    f"literally, write {{ {name} }})"
+                )
                 yield Problem(".".join(path[:-1]), path[-1], message)
 
 

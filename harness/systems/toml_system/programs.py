@@ -45,7 +45,7 @@ def decode(table: Mapping[str, Any], system_file: Path, problems: list[Problem])
     decoded = {}
     for name, value in table.items():
         if not isinstance(value, dict):
-            message = f'needs a table, as in {{ upload = "build/{name}" }}, not {toml.describe_value(value)}'
+            message = f'must be a table such as {{ upload = "build/{name}" }}, not {toml.describe_value(value)}'
             problems.append(Problem("programs", name, message))
             continue
         unreadable: list[Problem] = []
@@ -71,13 +71,16 @@ def _absolute(path: str, system_file: Path) -> str:
 
 def _problems(program: Program) -> Iterator[str]:
     if program.image and program.version:
-        yield f'version belongs in the name of an image, as in "{program.name}:{program.version}"'
+        yield f'an image takes its version as a tag, as in "{program.name}:{program.version}"'
     elif program.version and not program.is_fetched:
-        yield "version needs conda, pypi or upload: we do not choose the release of what the hosts have installed"
+        yield (
+            "`version` only works with conda, pypi or upload; Onethrone cannot choose the version of a program "
+            "that is already installed on the hosts"
+        )
     elif _VERSION not in program.version + program.image:
         yield from programs.problems(program)
     else:
-        yield f'{_VERSION} needs a default under [settings], as in version = "1.2.3"'
+        yield f'{_VERSION} needs a default in [settings], such as version = "1.2.3"'
 
 
 def note_origin(document: toml.Document, system_file: Path, target: Path) -> None:

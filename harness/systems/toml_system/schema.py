@@ -118,15 +118,22 @@ def read_for_import(path: Path) -> SystemFile:
     document = read_document(path)
     if "store" in document:
         raise UsageError(
-            "this file describes candidates for a lease, whose logs cannot be imported",
+            "this file describes candidates for a lease, and it cannot be used to import their logs",
             where=str(path),
-            remedy="Write a file whose [patterns] have the key leads.",
+            remedy="Write a system file that has a `leads` pattern in [patterns].",
         )
     document = placeholders.with_settings(document, problems=problems)
     system = _decode(_with_log_format(document, problems), problems)
     if not problems and not (system.imports.leads or system.log_patterns.get("leads")):
-        polls = " ([poll] needs running servers, and takes [patterns] if it has none)" if system.poll.command else ""
-        message = f"is missing: an import needs the line that a new leader logs, here or in [imports]{polls}"
+        polls = (
+            " ([poll] only works with running servers, and a [poll] table without patterns uses up those in [patterns])"
+            if system.poll.command
+            else ""
+        )
+        message = (
+            "is missing; importing logs needs a pattern for the line that a new leader logs, here or in "
+            f"[imports]{polls}"
+        )
         problems.append(Problem("patterns", "leads", message))
     system = msgspec.structs.replace(system, name=system.name or name_of(path))
     toml.refuse(path, [*problems, *name_problems(system.name), *_source_problems(system)])
@@ -139,7 +146,7 @@ def _with_log_format(document: toml.Document, problems: list[Problem]) -> toml.D
     if not (name and isinstance(name, str)):
         return document
     if name not in log_formats():
-        problems.append(Problem("", "log_format", f"needs one of {', '.join(log_formats())}, not {name!r}"))
+        problems.append(Problem("", "log_format", f"must be one of {', '.join(log_formats())}, not {name!r}"))
         return document
     base = _with_log_format(toml.read(log_formats()[name], noun="log format"), problems)
     tables = {key: _merged(document.get(key, {}), base[key]) for key in ("patterns", "imports") if key in base}
@@ -163,10 +170,13 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
     if isinstance(document.get("members"), dict):
-        problems.append(Problem("", "members", "the commands that change the members belong in the table [membership]"))
+        problems.append(Problem("", "members", "commands for membership changes belong in the [membership] table"))
         document = {key: value for key, value in document.items() if key != "members"}
     if "compose" in document and "store" in document:
-        message = "Compose services cannot be candidates for a lease; for a primary, remove store and [probe]"
+        message = (
+            "Compose services cannot be candidates for a lease; to test a primary with replicas, remove `store` and "
+            "[probe]"
+        )
         problems.append(Problem("", "store", f"{message} (docs/postgresql.md)"))
         document = {key: value for key, value in document.items() if key not in ("store", "probe")}
     for name in ("patterns", "poll", "stored", "imports"):
@@ -187,8 +197,9 @@ def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str
             events[msgspec.convert(name, _EventName)] = msgspec.convert(texts if several else [texts], _EventLines)
         except msgspec.ValidationError:
             message = (
-                "needs a name of plain words, and a text that its line contains, a list of such texts, "
-                f"or a list of such lists for several lines (up to {TEXTS_MAX} of each, none empty)"
+                "an event needs a name made of plain words. Its value must be a string that the log line contains, a "
+                f"list of such strings, or one such list for each of several lines (at most {TEXTS_MAX} items per "
+                "list, and none empty)"
             )
             problems.append(Problem("events", name, message))
     return events
@@ -220,13 +231,17 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from _threshold_problems(system)
     if not all(map(oldest_releases.is_valid, system.oldest_releases)):
-        yield Problem("", "oldest_releases", 'each needs a product and a version, as in version = "3.4"')
+        yield Problem("", "oldest_releases", 'each entry needs a product and a version, such as version = "3.4"')
     yield from limit_problems(system.known_limits)
     yield from _start_problems(system, document)
     if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
-        yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
+        yield Problem(
+            "", "id", "must contain {host}, {sid}, {index} or {address}; otherwise all servers would have the same ID"
+        )
     if system.clients is not None and system.clients.port in system.ports:
-        yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
+        yield Problem(
+            "", "ports", f"{system.clients.port} is also the port of [clients]; set a different `port` in [clients]"
+        )
     tables = {name: getattr(system, name) for name in ("in_force", "poll", "stored", "clients", "membership")}
     yield from null_characters({"": system, **tables})
     yield from file_clashes(system.files, system.data_dir)
@@ -238,7 +253,9 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         except ValueError as error:
             yield Problem("", "exits", str(error))
     if system.join and not system.init:
-        yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
+        yield Problem(
+            "", "join", 'requires `init`, which runs first; if server 1 has nothing to initialize, write init = "true"'
+        )
     yield from _data_problems(system)
 
 
@@ -247,60 +264,76 @@ def _start_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Pr
     if "compose" in document:
         yield from _compose_problems(system, document)
     elif key := next((key for key in ("members", "system", "assumed") if getattr(system, key)), ""):
-        yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
+        yield Problem("", key, 'only works with a Compose file; add a line such as compose = "compose.yaml"')
     elif "start" not in document and not images.image_of(system.programs):
-        yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
+        yield Problem("", "start", "is missing; set it to the command that runs a server in the foreground")
     elif isinstance(document.get("start"), str) and not system.start.strip():
-        yield Problem("", "start", "is empty; it needs the command that runs a server")
+        yield Problem("", "start", "is empty; set it to the command that runs a server")
 
 
 def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     if not is_compose_file(system.compose) or "\0" in system.compose:
-        yield Problem("", "compose", "needs the path of a Compose file, which ends in .yaml or .yml")
+        yield Problem("", "compose", "must be the path of a Compose file, ending in .yaml or .yml")
     for key in document.keys() & {"start", "user", "data_dir"}:
-        yield Problem("", key, "has no effect beside compose, which says how a server runs; remove it")
+        yield Problem(
+            "",
+            key,
+            "cannot be combined with `compose`, because the Compose file defines how the servers run; remove this key",
+        )
     if system.membership and system.membership.start:
-        yield Problem("membership", "start", "has no effect beside compose, which says how a server runs; remove it")
+        yield Problem(
+            "membership",
+            "start",
+            "cannot be combined with `compose`, because the Compose file defines how the servers run; remove this key",
+        )
     if len(set(system.members)) < len(system.members):
-        yield Problem("", "members", "names a service twice")
+        yield Problem("", "members", "lists the same service twice")
     if system.init and not system.members:
-        yield Problem("", "members", "is missing: init runs on the first of them")
+        yield Problem("", "members", "is missing; `init` needs it, because that command runs on the first member")
     elif system.in_force.command and system.sources("leads") and not system.members:
-        yield Problem("", "members", "is missing: the command under [in_force] runs on their hosts")
+        yield Problem("", "members", "is missing; [in_force] needs it, because that command runs on the members' hosts")
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
     if system.data_dir.startswith("/") and (system.compose or images.image_of(system.programs)):
         return
     if system.survives_power_cut and not (system.data_dir or system.compose):
-        yield Problem("", "survives_power_cut", "needs data_dir, the folder that loses what was not synced")
+        yield Problem(
+            "", "survives_power_cut", "requires `data_dir`, the folder in which a power cut discards unsynced writes"
+        )
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
-        yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
+        yield Problem("", "data_dir", f'must be "." or a folder inside the working directory, not {system.data_dir!r}')
 
 
 def name_problems(name: str) -> Iterator[Problem]:
     if not NAME.fullmatch(name):
-        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {name!r}")
+        yield Problem("", "name", f"must consist of at most 31 letters, digits, '_' and '-', not {name!r}")
 
 
 def timeout_problems(shortest_timeouts: Mapping[str, Any], settings: Mapping[str, Any]) -> Iterator[Problem]:
     """What is wrong with the table `shortest_timeouts`."""
     for name, shortest in shortest_timeouts.items():
         if type(settings.get(name)) not in (int, float):
-            yield Problem("shortest_timeouts", name, "needs a number of that name in [settings]")
+            yield Problem("shortest_timeouts", name, "[settings] has no numeric setting with this name")
         elif type(shortest) not in (int, type(settings[name])) or not 0 < shortest < 1e9:
-            number = "a whole number" if type(settings[name]) is int else "a number"
-            yield Problem("shortest_timeouts", name, f"needs {number} above 0, not {toml.describe_value(shortest)}")
+            number = "an integer" if type(settings[name]) is int else "a number"
+            yield Problem(
+                "shortest_timeouts", name, f"must be {number} greater than 0, not {toml.describe_value(shortest)}"
+            )
 
 
 def _threshold_problems(system: SystemFile) -> Iterator[Problem]:
     for name, lowest in system.lowest_thresholds.items():
         if type(system.settings.get(name)) not in (int, float):
-            yield Problem("lowest_thresholds", name, "needs a number of that name in [settings]")
+            yield Problem("lowest_thresholds", name, "[settings] has no numeric setting with this name")
         elif type(lowest) is not int or not 0 <= lowest < 1e9:
-            yield Problem("lowest_thresholds", name, f"needs a whole number from 0, not {toml.describe_value(lowest)}")
+            yield Problem(
+                "lowest_thresholds", name, f"must be a non-negative integer, not {toml.describe_value(lowest)}"
+            )
         elif name in system.shortest_timeouts:
-            yield Problem("lowest_thresholds", name, "is also in [shortest_timeouts]; remove it from one of them")
+            yield Problem(
+                "lowest_thresholds", name, "is also in [shortest_timeouts]; remove it from one of the two tables"
+            )
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:
@@ -324,31 +357,48 @@ def file_clashes(names: Collection[str], data_dir: str = "") -> Iterator[Problem
 def _store_problems(system: SystemFile) -> Iterator[Problem]:
     table = system.as_store
     for name in table.settings.keys() - system.settings.keys():
-        yield Problem("as_store", "settings", f"{name!r} is not in [settings]")
+        yield Problem("as_store", "settings", f"{name!r} is not defined in [settings]")
     for name, value in table.env.items():
         if not (name.isascii() and name.isidentifier()) or "\0" in value:
             yield Problem(
-                "as_store", "env", f"{name!r} needs the name of a variable, and a text without null characters"
+                "as_store",
+                "env",
+                f"{name!r} must be a valid environment variable name, and its value must not contain null characters",
             )
     for name in table.files:
         if not sources.is_below(name):
-            yield Problem("as_store", "files", f"needs names below the working directory, not {name!r}")
+            yield Problem(
+                "as_store", "files", f"each name must be a relative path inside the working directory, not {name!r}"
+            )
 
 
 def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
     yield from out_of_range(clients, "clients")
     if not all(0 < code < 256 for code in clients.not_written):
-        yield Problem("clients", "not_written", "needs exit codes from 1 to 255; 0 means that the command worked")
+        yield Problem(
+            "clients", "not_written", "must list exit codes from 1 to 255; 0 means that the command succeeded"
+        )
     for key in ("write", "read", "read_all"):
         if not clients.command and not getattr(clients, key):
-            yield Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
+            yield Problem(
+                "clients",
+                key,
+                "is missing; [clients] needs all of write, read and read_all, so add the missing command or remove "
+                "the table",
+            )
     if clients.via and not clients.command:
-        yield Problem("clients", "via", "needs command, the driver that gets it as the variable ONETHRONE_VIA")
+        yield Problem(
+            "clients", "via", "requires `command`, the long-running client that receives this value in ONETHRONE_VIA"
+        )
     if clients.append and not ("{key}" in clients.append and "{value}" in clients.append):
-        yield Problem("clients", "append", "needs {key} and {value}; if a setting is named key, rename it")
+        yield Problem(
+            "clients", "append", "must contain {key} and {value}; if you have a setting named `key`, rename it"
+        )
     for key in ("write", "read", "read_all", "append", "not_written"):
         if clients.command and getattr(clients, key):
-            yield Problem("clients", key, "has no effect beside command, which answers all requests; remove one")
+            yield Problem(
+                "clients", key, "cannot be combined with `command`, which handles all requests; remove one of the two"
+            )
 
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
@@ -356,21 +406,29 @@ def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
     if system.compose and not system.sources("follows", "no_leader", "steps_down"):
         pass  # the reader of a known system may show who leads
     elif "patterns" not in document and not polled:
-        yield Problem("", "patterns", "is missing: the regular expressions that show who leads")
+        yield Problem(
+            "",
+            "patterns",
+            "is missing; add a [patterns] table with regular expressions that identify the leader in the log",
+        )
     elif isinstance(document.get("patterns", {}), dict) and not system.sources("leads"):
-        yield Problem("poll" if polled else "patterns", "leads", "is missing: without it, nobody knows who leads")
+        yield Problem(
+            "poll" if polled else "patterns",
+            "leads",
+            "is missing; Onethrone needs this pattern to tell which server is the leader",
+        )
     if polled and not system.poll.command:
-        yield Problem("poll", "command", "is missing: the command whose answers these patterns match")
+        yield Problem("poll", "command", "is missing; set it to the command whose output these patterns match")
     if "stored" in document and not (system.stored.command and system.stored.by_key()):
-        yield Problem("", "stored", "needs a command that prints what is on the disk, and a pattern epoch or votes")
+        yield Problem(
+            "", "stored", "needs a `command` that prints the state on disk, and an `epoch` or `votes` pattern"
+        )
     yield from _source_problems(system)
 
 
 def _source_problems(system: SystemFile) -> Iterator[Problem]:
     for kind in sorted(system.imports.symptoms.keys() - patterns.SYMPTOM_FIELDS.keys()):
-        yield Problem(
-            "imports.symptoms", kind, f"there is no such kind (there are: {', '.join(patterns.SYMPTOM_FIELDS)})"
-        )
+        yield Problem("imports.symptoms", kind, f"unknown symptom (available: {', '.join(patterns.SYMPTOM_FIELDS)})")
     for name in ("patterns", "poll", "stored", "imports"):
         for key, alternatives in getattr(system, name).by_key().items():
             table = "imports.symptoms" if key in patterns.SYMPTOM_FIELDS else name

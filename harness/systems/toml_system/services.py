@@ -41,10 +41,14 @@ def decode(table: Mapping[str, Any], problems: list[Problem]) -> dict[str, Servi
     for name, entry in table.items():
         if not _NAME.fullmatch(name) or name in (*BUILT_IN, EVERY_SERVER):
             problems.append(
-                Problem("services", name, "needs a name of 2 to 30 lowercase letters that is no placeholder")
+                Problem(
+                    "services",
+                    name,
+                    "the name must consist of 2 to 30 lowercase letters, and must not be the name of a placeholder",
+                )
             )
         elif not isinstance(entry, dict):
-            problems.append(Problem("services", name, f"needs a table, not {toml.describe_value(entry)}"))
+            problems.append(Problem("services", name, f"must be a table, not {toml.describe_value(entry)}"))
         else:
             decoded[name] = toml.decode(entry, ServiceTable, problems, f"services.{name}")
     return decoded
@@ -55,7 +59,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
     for name, table in file.services.items():
         yield from toml.out_of_range(table, f"services.{name}")
         if not table.start.strip() or "\0" in table.start:
-            yield Problem(f"services.{name}", "start", "needs the command that runs the service, and ends with it")
+            yield Problem(f"services.{name}", "start", "must be the command that runs the service in the foreground")
         if name in file.settings:
             yield Problem("services", name, "is also the name of a setting; rename one of them")
     if file.services and (file.compose or images.image_of(file.programs)):
@@ -65,7 +69,9 @@ def problems(file: SystemFile) -> Iterator[Problem]:
         known = [*file.services, EVERY_SERVER]
         for name in () if file.compose else _words(file.replication.coordinators):
             if name not in known:
-                yield Problem("replication", "coordinators", f"needs some of {', '.join(known)}, not {name!r}")
+                yield Problem(
+                    "replication", "coordinators", f"each entry must be one of {', '.join(known)}, not {name!r}"
+                )
 
 
 def copies(name: str, table: ServiceTable) -> list[str]:

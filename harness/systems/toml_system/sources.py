@@ -65,11 +65,15 @@ def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dic
     entries: dict[str, str | Path] = {}
     for name, entry in table.items():
         if not is_below(name):
-            problems.append(Problem("", "files", f"needs names below the working directory, not {name!r}"))
+            problems.append(
+                Problem("", "files", f"each name must be a relative path inside the working directory, not {name!r}")
+            )
         elif isinstance(entry, str):
             entries[name] = entry
         elif (source := _source(entry)) is None:
-            message = f'needs a text, or {{ from = "FILE" }}, not {toml.describe_value(entry)}'
+            message = (
+                f'must be a string with the file\'s content, or {{ from = "FILE" }}, not {toml.describe_value(entry)}'
+            )
             problems.append(Problem("files", name, message))
         else:
             entries[name] = found = find(path, source)

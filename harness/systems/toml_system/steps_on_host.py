@@ -77,7 +77,7 @@ class Attempt(NamedTuple):
 
     @property
     def failure(self) -> str:
-        ended = "it did not end" if self.code is None else f"exit code {self.code}"
+        ended = "it did not finish" if self.code is None else f"exit code {self.code}"
         return f"({ended}): {self.quoted or 'it printed nothing'}"
 
 
@@ -207,7 +207,7 @@ def main(config_path: str, step: str, within_s: str, *command: str) -> int:
     try:
         STEPS[step](Commands(config_path), float(within_s), *command)
     except KeyError as error:
-        print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
+        print(f"the user that should run the commands does not exist on this host: {error}", file=sys.stderr)
         return 1
     except (StepFailed, OSError) as error:
         print(error, file=sys.stderr)

@@ -77,7 +77,7 @@ STEPS_PROGRAM = "steps_on_host.py"
 STEP_DOWN_S = 15.0
 """Seconds after which `step_down` is killed.  The injector stops waiting for its answer earlier."""
 
-NO_CLOCK = "its file says `skew_clock = false`"
+NO_CLOCK = "the system file sets `skew_clock = false`"
 
 
 def load_class(path: Path) -> type[System]:
@@ -117,7 +117,8 @@ def load_class(path: Path) -> type[System]:
                         f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
                         f"port {missing[0]}",
                         where=WHERE,
-                        remedy=f"Name what runs the server, or correct `ports` in {path}.",
+                        remedy="Specify the unit, container or process that runs the server, or correct `ports` "
+                        f"in {path}.",
                     )
             # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
             running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace={"ASSUMED": assumed})
@@ -162,7 +163,9 @@ def with_settings(file: File, parse_with: Callable[[Mapping[str, Any]], File], v
     try:
         return parse_with(values) if changed else file
     except UsageError as error:
-        remedy = f"The file is valid with its defaults, so check what you set: {', '.join(changed)}."
+        remedy = (
+            f"The file is valid with its default settings, so check the values that you changed: {', '.join(changed)}."
+        )
         raise UsageError(error.texts["message"], where=error.texts["where"], remedy=remedy) from None
 
 
@@ -213,15 +216,15 @@ class TomlSystem:
         """The optional keys that the file lacks, each with what runs miss without it."""
         file = self._file
         keys: dict[str, tuple[object, str]] = {
-            "step_down": (file.step_down, "no leader hands over"),
-            "data_dir": (file.data_dir or images.image_of(file.programs), "no fault hits the disk"),
-            "[stored]": (file.stored.command, "a term or a vote that was not saved rarely shows"),
+            "step_down": (file.step_down, "graceful step-downs are not tested"),
+            "data_dir": (file.data_dir or images.image_of(file.programs), "disk faults are not injected"),
+            "[stored]": (file.stored.command, "a term or vote that was not persisted will rarely be detected"),
             "[lowest_thresholds]": (file.lowest_thresholds, "a run may never fill a batch or take a snapshot"),
             "snapshot_writes": (file.snapshot_writes, "a follower may miss too few writes to need a snapshot"),
             "[events] snapshot": (self._events.get("snapshot"), "snapshots are not counted"),
         }
         for name in ("looking", "vote granted", "elected"):
-            keys[f"[events] {name}"] = (self._events.get(name), "no fault can wait for that moment")
+            keys[f"[events] {name}"] = (self._events.get(name), "this event cannot trigger a fault")
         return {} if file.compose else {key: loss for key, (value, loss) in keys.items() if not value}
 
     def profile(self) -> Profile:
@@ -261,7 +264,7 @@ class TomlSystem:
             ),
             assumptions=self._assumed.notes,
             binding_reports=False,
-            reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
+            reports_from=f"{'the [poll] command and ' if self.polls else ''}the patterns in [patterns]",
         )
 
     def _replication(self) -> Replication | None:
@@ -453,8 +456,11 @@ class TomlSystem:
                 if fault_type.effect == "down"
             }
         if (self.polls or file.ready or file.after_start) if has_container else file.user == "root":
-            how = "in its container" if has_container else "as root"
-            why = f"its commands run {how}, so their connections look like those of its clients"
+            how = "in the server's container" if has_container else "as root"
+            why = (
+                f"the system file's commands run {how}, so their connections cannot be told apart from client "
+                "connections"
+            )
             reasons |= dict.fromkeys(("isolate-clients", *TO_CLIENTS), why)
         return reasons
 

@@ -44,7 +44,7 @@ SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
 
 
 class PeersTable(msgspec.Struct, frozen=True):
-    """How `{peers}` and `{others}` are written: the format of one server, and the text between two."""
+    """The `[peers]` table: how `{peers}` and `{others}` format each server, and the separator between servers."""
 
     format: str = "{address}"
     separator: str = ","
@@ -58,21 +58,21 @@ class PeersTable(msgspec.Struct, frozen=True):
 
 
 class ServiceTable(msgspec.Struct, frozen=True):
-    """One of `[services]`: a command that runs beside the servers, such as a store or a proxy (`services`)."""
+    """An entry of `[services]`: a supporting process, such as a DCS or a proxy, that runs on its own hosts."""
 
     start: str = ""
     count: Annotated[int, Meta(ge=0, le=9)] | None = None
-    """How many copies run.  Their names end in their numbers.  None: one, without a number."""
+    """The number of instances, named NAME1, NAME2 and so on. By default there is one instance, named NAME."""
     port: Port | None = None
-    """The port that follows each copy's name in the service's placeholder."""
+    """The port that the service's placeholder appends to the name of each instance."""
     peers: PeersTable = PeersTable()
-    """How `{peers}` and `{others}` are written, which here are its copies."""
+    """The format of `{peers}` and `{others}`, which list the instances of this service."""
     servers: PeersTable = PeersTable()
-    """How `{servers}` is written."""
+    """The format of `{servers}`, which lists the servers under test."""
 
 
 class PatternsTable(msgspec.Struct, frozen=True):
-    """Patterns for the lines of a log.  Several for one key are alternatives."""
+    """The `[patterns]` table, which matches log lines. If a key has several patterns, any of them may match."""
 
     leads: Patterns = ()
     follows: Patterns = ()
@@ -89,26 +89,28 @@ class PatternsTable(msgspec.Struct, frozen=True):
 
 
 class PollTable(PatternsTable, frozen=True):
-    """A command that prints a server's state and is run repeatedly, and the patterns for its answers."""
+    """The `[poll]` table: a status command that runs repeatedly, and the patterns that match its output."""
 
     command: str = ""
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
     driver: bool = False
-    """True if the command keeps running, and prints one line for each line that it reads."""
+    """True if the command is a long-running process that answers each input line with one output line."""
 
 
 class InForceTable(msgspec.Struct, frozen=True):
-    """A command that prints the settings of a server that we did not configure (`in_force`)."""
+    """The `[in_force]` table: a command that prints the effective settings of a server that Onethrone did not
+    configure.
+    """
 
     command: str = ""
     services: bool = False
-    """Whether it also runs on the hosts of a Compose file's other services."""
+    """Whether the command also runs on the hosts of the Compose services that are not cluster members."""
     names: dict[str, str] = msgspec.field(default_factory=dict)
-    """By setting, its name in the servers' own configuration.  Messages use that name."""
+    """Maps each setting to its name in the servers' own configuration, for use in messages."""
 
 
 class ImportsTable(PatternsTable, frozen=True):
-    """Patterns that only `onethrone import` uses.  It has no polls, and knows no server in advance."""
+    """The `[imports]` table: extra patterns for `onethrone import`, which has only the logs to go by."""
 
     hears: Patterns = ()
     remembers: Patterns = ()
@@ -125,19 +127,19 @@ class ImportsTable(PatternsTable, frozen=True):
     started: Patterns = ()
     stopped: Patterns = ()
     symptoms: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The patterns of each kind of symptom."""
+    """The patterns for each kind of symptom, such as a slow disk."""
     quorum: bool = True
-    """False if a leader needs no followers, because it holds a lock in some store."""
+    """False if the leader needs no quorum of followers, because it holds a lock in an external service."""
     voter: str = ""
-    """The pattern of a line that only a server with a vote logs.  Without it, any server with a role has a vote."""
+    """A pattern for a line that only voting members log. By default, every server that logs a role is a voter."""
     restarts_itself: bool = False
-    """Whether one process may log several starts."""
+    """Whether a single process may log its startup message more than once."""
     standing_leader: bool = True
-    """False if the servers elect a leader only for one job, such as the failover of a primary that they watch."""
+    """False if the servers elect a leader only for a single task, as Sentinels do for one failover."""
     sharded: bool = False
-    """Whether a cluster has several shards, each with a primary of its own."""
+    """Whether a cluster has several shards, each with its own primary."""
     decided_by: Texts = ()
-    """The log formats of the servers that may decide its failover (`harness.systems.compose.recognition`)."""
+    """The log formats of the systems that can coordinate this system's failover, such as a DCS."""
 
     def by_key(self) -> dict[str, Patterns]:
         """The keys that have patterns, and then the kinds of symptom that have."""
@@ -147,7 +149,7 @@ class ImportsTable(PatternsTable, frozen=True):
 
 
 class StoredTable(msgspec.Struct, frozen=True):
-    """A command that prints the epoch and the vote on the disk of a stopped server, and the patterns for its output."""
+    """The `[stored]` table: a command that prints a stopped server's persisted epoch and vote, and its patterns."""
 
     command: str = ""
     epoch: Patterns = ()
@@ -159,29 +161,29 @@ class StoredTable(msgspec.Struct, frozen=True):
 
 
 class ClientsTable(msgspec.Struct, frozen=True):
-    """The clients' commands, which run on the host of the server that they query.  `{value}` is an integer."""
+    """The `[clients]` table: commands that write and read integers. Each runs on the host of the server it queries."""
 
     command: str = ""
-    """A long-lived process that answers a line for each request.  It replaces the commands below."""
+    """A long-running client (a driver) that answers each request with one line. It replaces the commands below."""
     via: str = ""
-    """How an application finds the primary.  One more driver gets this as ONETHRONE_VIA, and writes that way."""
+    """The address that an application uses to reach the primary. An extra driver gets it in ONETHRONE_VIA."""
     read_mode: str = ""
-    """What the system calls the way in which the clients read, for the report."""
+    """The system's own name for the consistency level of these reads. The report shows it."""
     committed_reads: bool = False
-    """Whether a read returns only committed values.  `durability` then also covers the values that were only read."""
+    """Whether reads return only committed values. If so, `durability` also covers every value that was read."""
     write: str = ""
     read: str = ""
     read_all: str = ""
     append: str = ""
-    """For `linearizable`: appends `{value}`, unless it is 0, to the list `{key}`, and prints the list."""
+    """Appends `{value}` to the list `{key}` and prints the list; a value of 0 only reads. `linearizable` needs it."""
     not_written: tuple[int, ...] = ()
-    """Exit codes that mean the server refused, and did nothing.  Other failures have an unknown outcome."""
+    """Exit codes that mean the server rejected the request. After any other failure, the outcome is unknown."""
     port: Port = 7099
-    """A free port on each host's loopback address, through which the controller requests these commands."""
+    """A free port on each host's loopback address. The controller uses it to run these commands."""
 
 
 class MembershipTable(msgspec.Struct, frozen=True):
-    """The commands that list and change the members (`membership`).  The other keys are those of `Reconfiguration`."""
+    """The `[membership]` table: commands that list, add and remove members. `Reconfiguration` describes the rest."""
 
     list: str = ""
     add: str = ""
@@ -189,7 +191,7 @@ class MembershipTable(msgspec.Struct, frozen=True):
     add_learner: str = ""
     promote: str = ""
     start: str = ""
-    """Runs a server that has joined, in place of the file's `start`."""
+    """The command that runs a newly added server. It replaces the top-level `start`."""
     starts_first: bool = True
     replacement: Literal["add-first", "remove-first"] = "add-first"
     same_host: bool = True
@@ -198,35 +200,37 @@ class MembershipTable(msgspec.Struct, frozen=True):
 
 
 class AsStoreTable(msgspec.Struct, frozen=True):
-    """How candidates for a lease use this system as their store.  `harness.systems.lease.stores` has the rules."""
+    """The `[as_store]` table: how candidates use this system as their lock service (see
+    `harness.systems.lease.stores`).
+    """
 
     port: Port | None = None
-    """The port for candidates.  Default: the first of `ports`."""
+    """The port that candidates connect to. Default: the first entry of `ports`."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
-    """Settings whose defaults differ in a store, such as the address at which it listens."""
+    """Settings that have a different default in a lock service, such as the listen address."""
     env: dict[str, str] = msgspec.field(default_factory=dict)
-    """Variables for each candidate."""
+    """Environment variables for each candidate."""
     files: dict[str, str] = msgspec.field(default_factory=dict)
-    """The text of each file to create in a candidate's working directory."""
+    """Files to create in each candidate's working directory, as a map from name to content."""
     replicated: bool = True
-    """False if it runs on one server only."""
+    """False if the lock service can only run on a single server."""
     spread: bool = False
-    """True if each candidate gets the address of one server, rather than of all."""
+    """True if each candidate gets the address of only one server, instead of all addresses."""
     lease_s: Annotated[float, Meta(gt=0, le=3600)] = 10.0
-    """The usual duration of a lease."""
+    """The lease duration to assume if the user does not give one."""
     shortest_lease_s: Annotated[int, Meta(ge=1, le=3600)] = 1
-    """`--speedup` does not make the lease of a `--candidate` shorter than this."""
+    """The shortest lease to which `--speedup` may reduce that of a `--candidate`."""
     failover_leases: Annotated[float, Meta(ge=1, le=100)] = 3.0
     failover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
-    """The default bound of `failover` is `failover_leases` leases and this margin."""
+    """The default failover deadline is `failover_leases` lease durations plus this margin."""
     expires: bool = True
-    """False if the lock of a holder that is cut off never expires.  `failover` is then judged only if it is claimed."""
+    """False if an isolated holder keeps its lock indefinitely. `failover` is then enforced only if declared."""
     volatile: bool = False
-    """True if it forgets its locks when a server restarts."""
+    """True if the lock service loses its locks when a server restarts."""
 
 
 class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One of `[[exits]]`: an exit that is the system's design.  The keys are those of `DesignedExit`."""
+    """An entry of `[[exits]]`: a case in which the server exits by design. `DesignedExit` describes the keys."""
 
     faults: Texts = ()
     status: int | None = None
@@ -238,129 +242,132 @@ class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AssumedTable(msgspec.Struct, frozen=True):
-    """What running servers showed (`in_force`, `harness.systems.compose.knowledge`).  Onethrone writes it."""
+    """The `[assumed]` table: what Onethrone detected on the running servers. Onethrone writes this table itself."""
 
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The settings of the built-in system that match the members' own, such as their timeouts."""
+    """The members' effective settings, such as timeouts, under the names that the built-in system uses."""
     no_deadlines: str = ""
-    """Why the bounds are unknown, if they are."""
+    """Why no deadlines could be derived. Empty if they could."""
     unreadable: bool = False
-    """Whether that is because reading the settings has failed."""
+    """True if the deadlines are missing because the settings could not be read."""
     no_clients: str = ""
-    """Why the built-in clients cannot be used, if they cannot."""
+    """Why the built-in clients cannot be used. Empty if they can."""
     no_restart: str = ""
-    """Why a member would not come back after a kill, if it would not."""
+    """Why a killed member would not be able to restart. Empty if it would."""
     login: Annotated[int, Meta(ge=0)] = 0
-    """Which of the logins in the Compose file lets clients in, counted from 1.  0: they need none."""
+    """Which set of credentials in the Compose file the clients use, counted from 1. 0 means that they need none."""
     ports: tuple[Port, ...] = ()
-    """The ports on which the members reach each other."""
+    """The ports that the members use to talk to each other."""
     client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
+    """The client port of each member."""
     status_ports: dict[str, Port] = msgspec.field(default_factory=dict)
-    """By member, the port for clients, and the one at which it shows its state."""
+    """The port on which each member reports its status."""
     coordinators: Texts = ()
-    """The services that decide the failover of the members, if these do not vote."""
+    """The services that coordinate failover, if the members do not elect a leader themselves."""
     names: dict[str, Texts] = msgspec.field(default_factory=dict)
-    """By member, what its peers call it."""
+    """The names by which each member is known to its peers."""
     ineligible: Texts = ()
     """The members that are never promoted."""
     without_data: Texts = ()
-    """The members that only vote, and so get no clients."""
+    """The members that vote but hold no data. No clients connect to them."""
     unformed: bool = False
-    """Whether the members wait to be made a cluster, which their system's `init` then does."""
+    """True if the cluster has not been initialized yet. The built-in system's `init` command then initializes it."""
     group: str = ""
-    """In a system with many leaders, the group that is judged."""
+    """The group to check, in a system that has a leader for each group."""
     events: Texts = ()
-    """The built-in system's events that the members' logs show."""
+    """The events of the built-in system that appear in the members' logs."""
     notes: Texts = ()
-    """What else you should know, such as another cluster in the file."""
+    """Other things that the user should know, such as a second cluster in the Compose file."""
 
 
 class SystemFile(msgspec.Struct, frozen=True):
-    """The whole file."""
+    """The top level of a system file."""
 
     start: str = ""
     compose: str = ""
-    """A Compose file, whose services take the place of `start` (`harness.systems.compose.system`)."""
+    """A Compose file. Its services replace `start` (see `harness.systems.compose.system`)."""
     members: Texts = ()
-    """Those of its services that vote, in the order of their hosts."""
+    """The Compose services that are voting members of the cluster, in host order."""
     system: str = ""
-    """The known system that they are, by the name of its log format."""
+    """The built-in system that the members run, given as the name of its log format."""
     assumed: AssumedTable | None = None
     ready: str = ""
-    """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
+    """A health check. A server counts as started once it succeeds, or by default once it first reports its state."""
     init: str = ""
-    """Runs once, on server 1, before there is a leader.  Every server gets its output as the file `init.out`."""
+    """Initializes the cluster. It runs once, on server 1, and every server gets its output in the file `init.out`."""
     join: str = ""
-    """Runs once on each other server in turn, after `init`."""
+    """Runs once on each of the other servers, one at a time, after `init`."""
     after_start: str = ""
-    """Runs on a server after each of its starts, and after `init`.  The server is not up until it has succeeded."""
+    """Runs after `init` and after every restart. The server counts as started only once it has succeeded."""
     step_down: str = ""
-    """Asks this host's server to give up the lead."""
+    """Asks the server on this host to give up its leadership."""
     data_dir: str = ""
-    """The folder that disk faults hit, relative to the working directory."""
+    """The data directory, relative to the working directory. Disk faults are injected there."""
     log_files: Texts = ()
-    """Files that the server logs to, whose lines count as its output."""
+    """The server's log files. Their lines are read as if the server had printed them."""
     name: str = ""
     """Defaults to the name of the file."""
     title: str = ""
-    """The name that reports show, before the version."""
+    """The display name in reports. The version is appended to it."""
     id: str = "{host}"
     aliases: Texts = ()
-    """More names by which servers refer to this one."""
+    """Other names by which a server appears in logs and status output."""
     epoch_word: Word = "epoch"
     leader_word: Word = "leader"
     follower_word: Word = "follower"
     user: str = "nobody"
     """The user that runs all commands."""
     ports: tuple[Port, ...] = ()
-    """TCP ports on which the servers reach each other."""
+    """The TCP ports that the servers use to talk to each other."""
     detect_s: Annotated[float, Meta(gt=0, le=86_400)] = 5.0
-    """Seconds until the servers notice that their leader is gone."""
+    """How many seconds the servers need to detect that their leader has failed."""
     detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
-    """The shortest silence that may cause an election.  Default: half of `detect_s`."""
+    """The shortest loss of contact that can trigger an election, in seconds. Default: half of `detect_s`."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_DEADLINE_S
-    """Maximum seconds from a server's start until it is up."""
+    """The boot deadline: how many seconds a server may take to start."""
     lookups: LookupTimes = LookupTimes()
-    """How long a server waits for a silent resolver, and remembers answers."""
+    """The server's DNS timeout, and how long it caches DNS answers."""
     skew_clock: bool = True
-    """False leaves out the fault `clock`, for a system that relies on correct clocks."""
+    """False disables the `clock` fault. Use it for a system that requires accurate clocks."""
     survives_power_cut: bool = False
-    """True if the servers sync all that they promise.  Seeds then draw `power-cut`, which needs `data_dir`."""
+    """True if the servers fsync all that they acknowledge. Random schedules then include `power-cut`, which needs
+    `data_dir`.
+    """
     known_limits: tuple[KnownLimit, ...] = ()
-    """Gray faults under which it is known to lose its leader, or to stop serving."""
+    """Gray failures under which the system is known to lose its leader or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The value of each setting: its default, unless the run sets it."""
+    """The value of each setting: its default, unless the run overrides it."""
     refusals: dict[str, str] = msgspec.field(default_factory=dict)
-    """By setting, what is wrong with its value.  Each has a condition, so a valid file has none."""
+    """Error messages for invalid values, by setting. Each has a `when` condition, so this is empty for valid values."""
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The settings that `--speedup` divides, each with its shortest value (`harness.systems.timeouts`)."""
+    """The timeout settings that `--speedup` shortens, each with its minimum (see `harness.systems.timeouts`)."""
     lowest_thresholds: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The settings that `--low-thresholds` lowers, each with its lowest value (`harness.systems.thresholds`)."""
+    """The settings that `--low-thresholds` lowers, each with its minimum (see `harness.systems.thresholds`)."""
     thresholds_since: str = ""
-    """The first `version` that has those settings.  Empty: all."""
+    """The first `version` that has the settings in `lowest_thresholds`. Empty if all versions have them."""
     oldest_releases: tuple[OldestRelease, ...] = ()
     """The oldest supported release of each product (`harness.systems.oldest_releases`)."""
     snapshot_writes: Annotated[int, Meta(ge=0)] = 0
-    """How many writes a follower must miss before it needs a snapshot.  0: unknown."""
+    """How many writes a follower must miss before it needs a snapshot. 0 means unknown."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
-    """Each `Program` that the commands need on the hosts, by name."""
+    """The programs that the commands need on the hosts, as a map from name to `Program`."""
     files: dict[str, Any] = msgspec.field(default_factory=dict)
-    """Each file to create in the working directory before a server first starts: its text, or the `Path` to copy."""
+    """Files to create in the working directory before the first start. Each is its content, or a `Path` to copy."""
     peers: PeersTable = PeersTable()
     in_force: InForceTable = InForceTable()
     poll: PollTable = PollTable()
     patterns: PatternsTable = PatternsTable()
     imports: ImportsTable = msgspec.field(default_factory=ImportsTable)
     log_format: str = ""
-    """A built-in log format, whose `[patterns]` and `[imports]` follow the file's own."""
+    """A built-in log format. Its `[patterns]` and `[imports]` are added after those of this file."""
     events: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The `EventLines` of each event that can trigger a fault, by name."""
+    """The log events that can trigger a fault, as a map from name to `EventLines`."""
     exits: tuple[ExitTable, ...] = ()
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
     membership: MembershipTable | None = None
     services: dict[str, Any] = msgspec.field(default_factory=dict)
-    """The `ServiceTable` of each service, by name."""
+    """Supporting services, as a map from name to `ServiceTable`."""
     replication: Replication | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     guarantees: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -86,14 +86,18 @@ def _check_members(first: str, members: Mapping[int, Mapping[str, str]], sids: M
     hosts = {sid: host for host, sid in sids.items()}
     for host, sid in sids.items():
         if hosts[sid] != host:
-            raise UsageError(f"{host} and {hosts[sid]} are both server {sid}", where=WHERE)
+            raise UsageError(f"{host} and {hosts[sid]} both have the server ID {sid}", where=WHERE)
         if sid not in members:
-            raise UsageError(f"{host} is server {sid}, which the configuration of {first} does not have", where=WHERE)
+            raise UsageError(
+                f"{host} has the server ID {sid}, which is not in the configuration of {first}", where=WHERE
+            )
     if missing := [f"server {sid} ({members[sid]['address']})" for sid in members if sid not in hosts]:
         raise UsageError(
-            f"the ensemble has {', '.join(missing)}, too",
+            f"the ensemble also includes {', '.join(missing)}",
             where=WHERE,
-            remedy=Message("Name the hosts of all servers; ", Option("never"), " HOST spares one."),
+            remedy=Message(
+                "List the hosts of all servers. To keep faults away from a host, use ", Option("never"), " HOST."
+            ),
         )
 
 
@@ -103,7 +107,7 @@ def _check_listens(server: RunningServer, port: int) -> None:
             f"{server.host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on the "
             f"election port {port}",
             where=WHERE,
-            remedy="Name what runs the ZooKeeper server.",
+            remedy="Specify the unit, container or process that runs ZooKeeper.",
         )
 
 
@@ -114,14 +118,16 @@ def config_of(server: RunningServer) -> Config:
         raise UsageError(
             f"{server.host}: {server.label} is process {server.pid} ({program}), which is not a ZooKeeper server",
             where=WHERE,
-            remedy="Name what runs the server itself.",
+            remedy="Specify the unit, container or process that runs ZooKeeper itself.",
         )
     path = server.argv[-1]
     config = _read(server, path)
     if dynamic := config.get("dynamicConfigFile"):
         config |= _read(server, dynamic)
     if not any(key.startswith("server.") for key in config):
-        raise UsageError(f"{server.host}: {path} names no servers, so {server.label} is in no ensemble", where=WHERE)
+        raise UsageError(
+            f"{server.host}: {path} has no server.N entries, so {server.label} is not part of an ensemble", where=WHERE
+        )
     return config
 
 
@@ -142,14 +148,14 @@ def _sid(server: RunningServer, config: Config) -> int:
     path = f"{config.get('dataDir', '')}/myid"
     text = server.read(path).decode("utf-8", "replace").strip()
     if (sid := _natural(text)) is None:
-        raise UsageError(f"{server.host}: {path} holds {text[:20]!r}, which is not a server id", where=WHERE)
+        raise UsageError(f"{server.host}: {path} contains {text[:20]!r}, which is not a server ID", where=WHERE)
     return sid
 
 
 def _member(host: str, key: str, value: str) -> tuple[int, dict[str, str]]:
     sid, match = _natural(key[7:]), _SERVER.fullmatch(value)
     if sid is None or match is None:
-        raise UsageError(f"{host}: {key}={value[:80]} is not understood", where=WHERE)
+        raise UsageError(f"{host}: cannot parse {key}={value[:80]}", where=WHERE)
     return sid, match.groupdict(default="")
 
 
@@ -188,6 +194,6 @@ def _check_logs(servers: Mapping[str, RunningServer]) -> None:
     if unknown := {host: sample for host, sample in samples.items() if sample}:
         raise UnreadableLog(
             unknown,
-            remedy=f"Have ZooKeeper log at level INFO in its default layout, `{DEFAULT_LAYOUT}`. "
-            "If it writes that log to another file, name the file in [attach] log.",
+            remedy=f"Configure ZooKeeper to log at level INFO with its default layout, `{DEFAULT_LAYOUT}`. If it "
+            "writes that log to a different file, set `log` in [attach] to that file.",
         )

@@ -11,7 +11,7 @@ from onethrone.harness.systems.zookeeper.release import SERVER_NAMES
 def _inspect(servers: Servers, _: object) -> AssumedTable:
     configured = attach.configured(servers)
     if configured.groups:
-        return unknown("its quorums are hierarchical")
+        return unknown("the ensemble uses hierarchical quorums")
     configs = {name: attach.config_of(server) for name, server in servers.items()}
     unsynced = any(config.get("forceSync") == "no" for config in configs.values()) or any(
         "-Dzookeeper.forceSync=no" in server.argv for server in servers.values()
@@ -20,7 +20,7 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
         re.search(r"(sessionRequireClientSASLAuth|enforce\.auth\.enabled)\W+true", f"{configs[name]} {server.argv}")
         for name, server in servers.items()
     )
-    silent = "" if configured.states.keys() == servers.keys() else "its servers do not answer `srvr` without TLS"
+    silent = "" if configured.states.keys() == servers.keys() else "the servers do not answer `srvr` without TLS"
     timings = [attach.timing(servers[name], configs[name]) for name in servers]
     return AssumedTable(
         settings={key: max(timing[key] for timing in timings) for key in timings[0]}
@@ -28,7 +28,9 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
         ports=tuple(sorted(configured.peer_ports)),
         client_ports=dict(configured.client_ports),
         status_ports={name: configured.client_ports[name] for name in configured.states},
-        no_clients="its servers require a login, which Onethrone's client cannot give" if needs_sasl else silent,
+        no_clients="the servers require authentication, which Onethrone's client does not support"
+        if needs_sasl
+        else silent,
     )
 
 

@@ -229,7 +229,9 @@ class ZooKeeperReader:
         if is_damaged(record):
             self._on_disk = None
             yield UnreadableLine(
-                record.line, "a line inside a line: the first was cut off, or its message quotes a log"
+                record.line,
+                "another log line starts in the middle of this line: either it was truncated, or its message "
+                "quotes a log",
             )
             return
         if is_entry(record):

@@ -244,7 +244,7 @@ class _Reader:
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
         if self._states.may_be_cut(record):
-            yield UnreadableLine(record.line[:LINE_MAX], "its end may be missing")
+            yield UnreadableLine(record.line[:LINE_MAX], "the line may be truncated")
             return
         if _ONLY_A_LEADER.match(record.message):
             yield Symptom(at, "led-before", record.message[:LINE_MAX])

@@ -52,14 +52,14 @@ class ZooKeeperMembers:
     def members(self, server: ServerAccess) -> Members:
         response = queries.request(server.connect(self._settings.client_port), "conf", server.deadline_s)
         if not re.search(r"^version=\w+", response, re.MULTILINE):  # the last line
-            raise OutcomeUnknown(f"it lists no members: {response.strip()[:80]}")
+            raise OutcomeUnknown(f"the server did not list its members: {response.strip()[:80]}")
         roles = {int(sid): role for sid, role in _SERVER.findall(response)}
         voters, learners = (
             tuple(host for host, node in self._ensemble.nodes.items() if roles.get(node.sid) == role)
             for role in ("participant", "observer")
         )
         if server.host in learners:  # perhaps only because of `join_wrapper`
-            raise OutcomeUnknown("an observer's list does not count")
+            raise OutcomeUnknown("the server is an observer, so its member list is not reliable")
         return Members(voters, learners)
 
     def change(self, server: ServerAccess, step: MemberChange) -> None:

@@ -57,8 +57,8 @@ MAX_BYTES = 200 << 20
 JARS_MAX = 500
 _PLACEHOLDER = "{version}"
 _NOT_FETCHED = (
-    "version: ZooKeeper's releases are not fetched; unpack each, and say where they are, as in "
-    "zookeeper@3.9.4 with the setting jars=/opt/apache-zookeeper-{version}-bin"
+    "version: Onethrone does not download ZooKeeper releases; unpack them yourself and set `jars` to their location, "
+    "for example zookeeper@3.9.4 with jars=/opt/apache-zookeeper-{version}-bin"
 )
 _SERVER = "org/apache/zookeeper/server/quorum/QuorumPeerMain.class"
 _LOGGERS = ("logback-classic", "slf4j-log4j12", "slf4j-reload4j")
@@ -78,7 +78,9 @@ SERVER_NAMES = {
 _RESERVED_KEYS = {
     **{key: use(setting) for setting, key in SERVER_NAMES.items()},
     "clientPort": use("client_port"),
-    **dict.fromkeys(("server.*", "group.*", "weight.*", "peerType"), "describe the ensemble under [ensemble] instead"),
+    **dict.fromkeys(
+        ("server.*", "group.*", "weight.*", "peerType"), "configure the ensemble in the plan's [ensemble] table instead"
+    ),
     **dict.fromkeys(("dataDir", "dataLogDir", "clientPortAddress", "dynamicConfigFile", "electionAlg"), SET_BY_RUN),
     **dict.fromkeys(
         ("cnxTimeout", "quorumCnxnTimeoutMs", "fastleader.*", "connectToLearnerMasterLimit"), NOT_IN_DEADLINES
@@ -128,7 +130,7 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
             if self.version and _PLACEHOLDER not in self.jars:
                 problems.append(_NOT_FETCHED)
             elif _PLACEHOLDER in self.jars and not self.version:
-                problems.append("jars: it contains {version}, so name the release, as in zookeeper@3.9.4")
+                problems.append("jars: contains {version}, so you must give a version, as in zookeeper@3.9.4")
             elif self.jars:
                 release(self.folder)
         except InvalidRelease as error:
@@ -153,22 +155,27 @@ def release(folder: str) -> Release:
     """The release in a folder.  Raises InvalidRelease."""
     path = Path(folder)
     if not path.is_absolute():
-        raise InvalidRelease(f"give an absolute path, such as {os.path.abspath(folder)}")
+        raise InvalidRelease(f"must be an absolute path, such as {os.path.abspath(folder)}")
     try:
         jars = tuple(sorted({*path.glob("*.jar"), *path.glob("lib/*.jar")}))
         size = sum(jar.stat().st_size for jar in jars[:JARS_MAX])
     except OSError as error:
         raise InvalidRelease(f"{folder} cannot be read: {error.strerror}") from None
     if not jars:
-        raise InvalidRelease(f"there is no jar in {folder}; give the unpacked folder of a release")
+        raise InvalidRelease(f"found no JAR files in {folder}; use the folder of an unpacked ZooKeeper release")
     if len(jars) > JARS_MAX or size > MAX_BYTES:
-        raise InvalidRelease(f"{folder} has more than one release: {len(jars)} jars; give a folder with one alone")
+        raise InvalidRelease(
+            f"{folder} is too large for a single release ({len(jars)} JAR files); use a folder that contains only one "
+            "release"
+        )
     servers = {jar: version for jar in jars if (version := _version(jar)) is not None}
     if len(servers) != 1:
         names = f"{len(servers)}: {', '.join(jar.name for jar in servers)}" if servers else "none"
-        raise InvalidRelease(f"{folder} needs one jar with ZooKeeper's server, and has {names}")
+        raise InvalidRelease(f"{folder} must contain exactly one JAR file with the ZooKeeper server, but has {names}")
     if not any(jar.name.startswith(_LOGGERS) for jar in jars):
-        raise InvalidRelease(f"{folder} has none of {', '.join(_LOGGERS)}: its servers would log nothing")
+        raise InvalidRelease(
+            f"{folder} has no logging backend (one of {', '.join(_LOGGERS)}), so the servers would not log anything"
+        )
     return Release(jars, next(iter(servers.values())))
 
 
@@ -183,7 +190,7 @@ def _version(jar: Path) -> str | None:
     except KeyError:
         match = None
     except (OSError, zipfile.BadZipFile) as error:
-        raise InvalidRelease(f"{jar} is not a jar: {error}") from None
+        raise InvalidRelease(f"{jar} is not a valid JAR file: {error}") from None
     match = match or _VERSION_IN_NAME.search(jar.name)
     return match[1] if match else "unknown"
 

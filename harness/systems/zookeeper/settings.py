@@ -42,7 +42,7 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
 
     def problems(self) -> Sequence[str]:
         if len({self.quorum_port, self.election_port, self.client_port}) != 3:
-            return ["quorum_port, election_port and client_port are not three different ports"]
+            return ["quorum_port, election_port and client_port must all be different"]
         return []
 
     @property

@@ -84,10 +84,12 @@ _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
 
 
 class ZooKeeper:
-    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from jars that you name."""
+    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from your own JAR files."""
 
     Settings = ReleaseSettings
-    OLDEST_RELEASES = (OldestRelease("ZooKeeper", "3.4", "Older releases agree on epochs by another protocol."),)
+    OLDEST_RELEASES = (
+        OldestRelease("ZooKeeper", "3.4", "Older releases use a different protocol to agree on epochs."),
+    )
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
         self._settings = settings
@@ -109,7 +111,7 @@ class ZooKeeper:
                 *self._settings.deadlines(),
                 GuaranteeSpec("linearizable"),
                 GuaranteeSpec(
-                    "evidence", "reported", why="ZooKeeper's log does not say which epoch a follower acknowledged with"
+                    "evidence", "reported", why="ZooKeeper does not log the epoch in a follower's acknowledgment"
                 ),
             ),
             Timing(
@@ -132,7 +134,7 @@ class ZooKeeper:
             ports=self._settings.ports,
             clients=self._settings.clients,
             title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
-            reports_from="the layout and the level of ZooKeeper's log",
+            reports_from="ZooKeeper's log layout and log level",
         )
 
     @property

@@ -57,7 +57,7 @@ class FakeClock:
         check_change(change, self.mode)
         if why := _why_unsupported(processes, self.mode == "wall") if processes else self._why_left_out:
             self._leave_out(why)
-            raise Unsupported("left out, because " + why)
+            raise Unsupported("skipped, because " + why)
         self._why_left_out = ""
         with self._changing():
             self.faults[fault_id] = change
@@ -129,7 +129,11 @@ def _why_unsupported(processes: Sequence[linux.Process], wall_only: bool) -> str
         except Unsupported as error:
             if not _only_supervises(process, processes):
                 return str(error)
-    return "a shell script reads the time through programs that exit at once" if _is_script(processes) else ""
+    return (
+        "the server is a shell script, which reads the time through short-lived programs"
+        if _is_script(processes)
+        else ""
+    )
 
 
 def _only_supervises(process: linux.Process, processes: Sequence[linux.Process]) -> bool:
@@ -153,16 +157,16 @@ def check_change(change: dict[str, Any], mode: str) -> None:
     if name == "freeze":
         return
     if name not in bounds:
-        raise Refused("change: %r is none of jump, skew, strobe, freeze" % (name,))
+        raise Refused("change: %r is not one of jump, skew, strobe, freeze" % (name,))
     field, low, high = bounds[name]
     value = change.get(field)
     if isinstance(value, bool) or not isinstance(value, (int, float)):
-        raise Refused("a %s of the clock needs %s, a number" % (name, field))
+        raise Refused("a clock %s needs a number for %s" % (name, field))
     if name == "jump" and value < 0 and mode == "wall":
         value = -value
     if not low <= value <= high:
         hint = "; a monotonic clock cannot go backwards" if name == "jump" and value < 0 else ""
-        raise Refused("%s: %g is not from %g to %g%s" % (field, value, low, high, hint))
+        raise Refused("%s: %g is not between %g and %g%s" % (field, value, low, high, hint))
 
 
 # ---- reading the clock back ----------------------------------------------------------------------------------------
@@ -213,7 +217,7 @@ def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[R
     except ProcessLookupError:
         raise
     except (OSError, ValueError) as error:
-        raise Refused("the clock's probe failed: %s" % error) from None
+        raise Refused("the clock probe failed: %s" % error) from None
     finally:
         process.kill()
         process.wait()
@@ -228,7 +232,7 @@ def _read_line(descriptor: int, until: float) -> Generator[float, None, bytes]:
         if select.select([descriptor], [], [], 0)[0]:
             chunk = os.read(descriptor, 4096)
             if not chunk:
-                raise OSError("it ended")
+                raise OSError("it exited")
             text += chunk
         elif time.monotonic() > until:
             raise OSError("it did not answer")
@@ -266,5 +270,5 @@ def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> d
         if abs(lead - expected) > error_ns + 20e6:
             raise Refused("the clock reads %.3f ms ahead, not %.3f ms" % (lead / 1e6, expected / 1e6))
         if abs(rate - clock.skew.rate) > error_ns / true_gap + 0.02:
-            raise Refused("the clock runs at the rate %.3f, not %.3f" % (rate, clock.skew.rate))
+            raise Refused("the clock runs at %.3fx speed instead of %.3fx" % (rate, clock.skew.rate))
     return evidence

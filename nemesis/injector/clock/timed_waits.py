@@ -94,13 +94,13 @@ def why_unsupported(memory: Memory, wall_only: bool) -> str:
     """Rules 1 and 2, as the rest of a sentence about the program; empty if it can be skewed."""
     is_go = _is_go(memory)
     if not is_go and not memory.auxiliary(AT_BASE):
-        return "is linked statically, so its timed waits would not follow a skewed clock"
+        return "is statically linked, so its timeouts would not follow a skewed clock"
     if any(_is_glibc_before(27, path) for path in c_libraries(memory)):
-        return "uses a glibc older than 2.27, whose timed waits may not follow a skewed clock"
+        return "uses a glibc older than 2.27, so its timeouts may not follow a skewed clock"
     waits = [wait for wait in unconverted(memory) if wait.is_on_wall_clock or not wall_only]
     is_direct = any(not _C_LIBRARY.search(memory.path_at(wait.caller)) for wait in waits)
     if is_direct or (is_go and _has_absolute_timer(memory.pid)):
-        return "gives its deadlines to the kernel directly, so they would not follow a skewed clock"
+        return "passes absolute timeouts directly to the kernel, so they would not follow a skewed clock"
     return ""
 
 

@@ -126,7 +126,7 @@ class Vdso:
             functions = timed_waits.functions(memory).items()
             waits = b"".join(WAIT.pack(address.to_bytes(6, "little"), *entry) for address, entry in functions)
             if len(functions) > len(STUBS):
-                raise Unsupported("%s has a C library that we do not know" % linux.program_name(memory.pid))
+                raise Unsupported("%s uses an unsupported C library" % linux.program_name(memory.pid))
             self.table = bytes(VERSION_BYTES) + TRUE_ROW * len(CLOCKS)
             memory.write(self._data + WAITS_AT, waits.ljust(CODE_AT - WAITS_AT, b"\0") + CODE)
         targets = {self._start + old: self._start + new for old, new in _layout().targets.items()}
@@ -248,7 +248,7 @@ def _opened(process: linux.Identity) -> Iterator[Vdso]:
         if not linux.alive(process):
             raise ProcessLookupError(process.pid) from None
         name = linux.program_name(process.pid)
-        raise Unsupported("the memory of %s cannot be changed: %s" % (name, error.strerror)) from None
+        raise Unsupported("cannot write to the memory of %s: %s" % (name, error.strerror)) from None
     except OSError:
         raise ProcessLookupError(process.pid) from None
 
@@ -292,6 +292,8 @@ def _layout() -> Layout:
         data = (size - CODE_AT - len(CODE)) & ~7
         offsets = {function.name: function.address - start for function in memory.functions(start)}
         if data < len(memory.segments(start)[0].addresses) or not offsets.keys() >= ENTRIES.keys():
-            raise Unsupported("the vDSO of this kernel has no room for a skewed clock, or lacks a function")
+            raise Unsupported(
+                "the vDSO of this kernel has no room for a skewed clock, or is missing a required function"
+            )
         targets = {offsets[name]: data + CODE_AT + entry for name, entry in ENTRIES.items()}
         return Layout(memory.read(start, 64), data, targets)

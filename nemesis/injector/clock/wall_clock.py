@@ -67,12 +67,12 @@ def set_lead(target: int) -> int:
         try:
             set_clock(since_boot() + target)
         except OSError as error:
-            raise Refused("the host's clock cannot be set: %s" % error.strerror) from None
+            raise Refused("cannot set the host's clock: %s" % error.strerror) from None
         actual = lead()
         if abs(actual - target) <= TOLERANCE_NS:
             return actual
         if since_boot() > until:
-            raise Refused("the host's clock was set, and is %.3f ms off" % ((actual - target) / 1e6))
+            raise Refused("the host's clock was set, but is %.3f ms off" % ((actual - target) / 1e6))
 
 
 class Shift(NamedTuple):
@@ -95,7 +95,7 @@ def shift_of(request: dict[str, Any]) -> Shift:
     field, low, high = bounds[change]
     value = request.get(field)
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
-        raise Refused("%s: %r is not a number from %g to %g" % (field, value, low, high))
+        raise Refused("%s: %r is not a number between %g and %g" % (field, value, low, high))
     return Shift(since_boot(), round(value * 1e6), 1.0) if change == "jump" else Shift(since_boot(), 0, float(value))
 
 

@@ -50,13 +50,15 @@ class DataDirectory:
 
     def __init__(self, run_folder: str, definition: object) -> None:
         if not isinstance(definition, dict) or not isinstance(definition.get("path"), str):
-            raise Refused("the server was started without a data directory that may be changed (server: data)")
+            raise Refused("the server was started without a data directory that faults may modify (server: data)")
         name = os.path.normpath(definition["path"])
         self.path = os.path.join(os.path.realpath(run_folder), name)
         if os.path.isabs(name) or name == "." or ".." in definition["path"].split("/"):
-            raise Refused("the data directory %r is not below the run's folder" % definition["path"])
+            raise Refused("the data directory %r is outside the run's directory" % definition["path"])
         if os.path.realpath(self.path) != self.path:
-            raise Refused("the data directory %s is behind a symbolic link, so it may not be the run's" % self.path)
+            raise Refused(
+                "the data directory %s is reached through a symbolic link, so it may not belong to this run" % self.path
+            )
         self._installed = {os.path.relpath(path, name) for path in definition.get("installed", ())}
 
     def listing(self) -> Listing:
@@ -90,7 +92,7 @@ class DataDirectory:
         _delete(self.path, {name: status for name, status in listing.items() if name not in needed})
         left = set(self.listing()) - needed
         if left:
-            raise Refused("%s is still in %s" % (min(left), self.path))
+            raise Refused("could not delete %s from %s" % (min(left), self.path))
         return files_in(listing)
 
     def fill_from(self, copy: str) -> Generator[float, None, list[str]]:
@@ -99,7 +101,7 @@ class DataDirectory:
         yield from _copy(copy, self.path, wanted)
         after = files_in(self.listing())
         if _sizes(after) != _sizes(files_in(wanted)):
-            raise Refused("%s differs from the copy that was put there" % self.path)
+            raise Refused("%s differs from the copy that it was restored from" % self.path)
         return changes(before, after)
 
     def choose(self, pattern: str | None, rng: random.Random) -> tuple[str, int]:
@@ -117,8 +119,8 @@ class DataDirectory:
                 lengths.update({name: length} if length else {})
         if not lengths:
             present = ", ".join(sorted(listing)[:NAMED_MAX]) + (", ..." if len(listing) > NAMED_MAX else "")
-            wanted = "matches %r and has content" % pattern if pattern else "has content"
-            raise Refused("no file of the server's data %s; it has: %s" % (wanted, present or "none"))
+            wanted = " that matches %r" % pattern if pattern else ""
+            raise Refused("the data directory has no non-empty file%s; files found: %s" % (wanted, present or "none"))
         name = rng.choices(sorted(lengths), [lengths[name] for name in sorted(lengths)])[0]
         return name, lengths[name]
 
@@ -199,7 +201,7 @@ def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
             if count > FILES_MAX:
                 raise Refused("%s has more than %d files, too many to copy" % (root, FILES_MAX))
             if stat.S_ISDIR(status.st_mode) and os.path.ismount(path):
-                raise Refused("another file system is mounted on %s, so it may not be the run's" % path)
+                raise Refused("another file system is mounted on %s, so it may not belong to this run" % path)
             if stat.S_IFMT(status.st_mode) in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
                 yield os.path.relpath(path, root), status
 
@@ -257,7 +259,7 @@ def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, 
                 if written > budget:
                     raise Refused("the server has more than %d MB of data, too much to copy" % (BYTES_MAX >> 20))
                 if os.pwrite(new, chunk, offset) != len(chunk):
-                    raise Refused("%s cannot be written: its disk is full" % target)
+                    raise Refused("cannot write %s: the disk is full" % target)
             if len(chunk) == CHUNK_BYTES:
                 yield 0.0
     return written

@@ -49,7 +49,11 @@ def observe(writes: UnsyncedWrites, call: Call) -> None:
             _observe(writes, call)
     except (OSError, Refused) as error:
         if seccomp.still_waits(call):  # otherwise its thread was killed, and the call never happens
-            writes.unmodeled = str(error) if isinstance(error, Refused) else "its %s: %s" % (call.name, error.strerror)
+            writes.unmodeled = (
+                str(error)
+                if isinstance(error, Refused)
+                else "tracking its %s call failed: %s" % (call.name, error.strerror)
+            )
 
 
 def _observe(writes: UnsyncedWrites, call: Call) -> None:
@@ -57,7 +61,7 @@ def _observe(writes: UnsyncedWrites, call: Call) -> None:
     if name in ("fsync", "fdatasync"):
         writes.sync(_descriptor(call, args[0]))
     elif name == "sync_file_range" and args[3] & _RANGE_WRITE:
-        writes.sync(_descriptor(call, args[0]), uncertainty="sync_file_range counts as a sync of all of it")
+        writes.sync(_descriptor(call, args[0]), uncertainty="sync_file_range is treated as a sync of the whole file")
     elif name in ("sync", "syncfs"):
         writes.sync_all()
     elif name == "msync" and args[2] & _MS_SYNC:
@@ -133,14 +137,14 @@ def _is_lmdb(path: str, flags: int) -> bool:
 def _open_synchronously(writes: UnsyncedWrites, call: Call, path: str, flags: int) -> None:
     """The file may not exist before the thread is gone, so we need a path that does not lead through the thread."""
     if flags & os.O_TMPFILE == os.O_TMPFILE or "/root/proc/" in path or "/root/dev/fd/" in path:
-        raise Refused("it writes synchronously to a file without a name")
+        raise Refused("it writes synchronously to an unnamed file")
     if container.is_inside(call.pid):
         raise Refused("it writes synchronously to a file in its container")
     folder = os.path.dirname(path)
     if os.path.isdir(folder):
         ours = os.path.realpath(folder)
         if not (os.path.isdir(ours) and os.path.samefile(folder, ours)):
-            raise Refused("it writes synchronously to a file in a mount namespace of its own")
+            raise Refused("it writes synchronously to a file in a separate mount namespace")
         writes.open_synchronously(os.path.join(ours, os.path.basename(path)))
 
 

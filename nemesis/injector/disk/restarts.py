@@ -134,7 +134,9 @@ class Tracer:
                 self._ptrace(_POKE_USER, thread, -_ERESTARTNOINTR, address=8 * _RESULT)
         elif error == errno.EINTR and thread not in self._woken and _ignores(thread, number):
             self._woken.add(thread)
-            self._on_uncertainty("signal %d, which the server ignores, woke it because it is traced" % number, False)
+            self._on_uncertainty(
+                "tracing let signal %d interrupt the server, which normally ignores that signal" % number, False
+            )
 
     def _ptrace(self, request: int, thread: int, data: int = 0, address: int = 0) -> None:
         if self._libc.ptrace(request, thread, address, data) < 0:

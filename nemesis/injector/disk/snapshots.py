@@ -92,7 +92,7 @@ class Snapshot(NamedTuple):
             difference = int.from_bytes(old, "little") ^ int.from_bytes(new, "little")
             lost += len(old) - difference.to_bytes(len(old), "little").count(0)
             if offset < self.size and os.pwrite(descriptor, old, offset) != len(old):
-                raise Refused("a file of the server's data could not be set back")
+                raise Refused("could not roll back one of the server's data files")
         if self._has_other_size(descriptor):
             os.ftruncate(descriptor, self.size)
         return lost

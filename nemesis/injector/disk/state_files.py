@@ -31,14 +31,14 @@ def files_of(patterns: Iterable[str]) -> list[str]:
 def read(paths: list[str]) -> dict[str, str]:
     """By path: the files' content in base64.  Raises OSError, Refused."""
     if len(paths) > FILES_MAX:
-        raise Refused("there are %d files; at most %d are read" % (len(paths), FILES_MAX))
+        raise Refused("there are %d files, but the limit is %d" % (len(paths), FILES_MAX))
     contents, budget = {}, BYTES_MAX
     for path in paths:
         with open(path, "rb") as file:
             content = file.read(budget + 1)
         budget -= len(content)
         if budget < 0:
-            raise Refused("the files hold more than %d bytes" % BYTES_MAX)
+            raise Refused("the files contain more than %d bytes" % BYTES_MAX)
         contents[path] = base64.b64encode(content).decode("ascii")
     return contents
 

@@ -214,9 +214,9 @@ class Supervisor:
                 os.close(descriptor)
             return
         if not descriptors:
-            sys.exit("the server's syncs cannot be trapped: %s" % text.decode())
+            sys.exit("cannot intercept the server's disk syncs: %s" % text.decode())
         if not restarts.IS_POSSIBLE:
-            self._report_uncertainty("calls can be restarted only on x86-64", lasts=True)
+            self._report_uncertainty("interrupted system calls can only be restarted on x86-64", lasts=True)
         if self._writes is not None:  # or a cut could undo what we did to its folder between two starts
             self._writes.restart()
         self._listeners[descriptors[0]] = seccomp.Listener(descriptors[0])

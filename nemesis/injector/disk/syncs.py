@@ -104,10 +104,10 @@ class Syncs:
             while request_id not in self._answers:
                 if not self._receive():
                     if time.monotonic() > until:
-                        raise Refused("the supervisor of the server's syncs does not answer")
+                        raise Refused("the process that intercepts the server's disk syncs is not responding")
                     yield 0.001
         except (OSError, ValueError):
-            raise Refused("the supervisor of the server's syncs is gone") from None
+            raise Refused("the process that intercepts the server's disk syncs has exited") from None
         return self._answers.pop(request_id)
 
     def _receive(self) -> bool:
@@ -147,7 +147,7 @@ def check(definition: dict[str, Any]) -> None:
     """Raises Refused if a server's definition has an invalid `syncs`."""
     trapped = definition.get("syncs", {"wrap_at": 0})
     if not isinstance(trapped, dict) or trapped.get("wrap_at") not in range(len(definition["argv"]) + 1):
-        raise Refused("server: syncs: has to be an object with wrap_at, a place in argv")
+        raise Refused("server: syncs: must be an object with wrap_at, an index into argv")
 
 
 def stop_beside(held: Iterable[int], pids: Iterable[int]) -> None:

@@ -136,9 +136,9 @@ class _File:
         if self.synchronous:
             return Snapshot.unknown("it was opened for synchronous or direct writes, so all its writes count as synced")
         if status.st_nlink > 1:  # that may be in a folder that is not the run's
-            return Snapshot.unknown("it has a second name")
+            return Snapshot.unknown("it has more than one hard link")
         if self.snapshot.is_whole and status.st_size < self.snapshot.size:  # such as after an allocation that failed
-            return Snapshot.unknown("it is shorter than we expected")
+            return Snapshot.unknown("it is shorter than expected")
         return self.snapshot
 
 
@@ -232,7 +232,7 @@ class UnsyncedWrites:
         """The server opens this path for synchronous writes."""
         self.find_opened()
         if len(self._opening) >= FILES_MAX:
-            raise Refused("it could not open more than %d files" % FILES_MAX)
+            raise Refused("it tried and failed to open more than %d files for synchronous writes" % FILES_MAX)
         self._opening.add(path)
 
     def find_opened(self) -> None:
@@ -487,7 +487,7 @@ class UnsyncedWrites:
         file = _File(path)
         status = file.status
         if self._is_of_image(path):
-            file.snapshot = Snapshot.unknown("it comes from the image, and was not synced since")
+            file.snapshot = Snapshot.unknown("it comes from the container image, and was never synced")
         elif status.st_size and status.st_mtime < max(self._all_synced_at, time.time() - WRITEBACK_S):
             file.snapshot = Snapshot.unknown("it was moved here, and not synced since")
         return self._files.setdefault(_key(status), file)

@@ -33,7 +33,7 @@ class Volume:
         options = "size=%d,mode=755,uid=%d,gid=%d" % (SIZE_BYTES, parent.st_uid, parent.st_gid)
         run("mount", "-t", "tmpfs", "-o", options, "onethrone", self.path)
         if not os.path.ismount(self.path):
-            raise Refused("%s is not a file system of its own after it was mounted" % self.path)
+            raise Refused("%s is still not a mount point after mounting" % self.path)
 
     def free_bytes(self) -> int:
         stats = os.statvfs(self.path)

@@ -65,13 +65,16 @@ def check_book(book: object) -> dict[str, str]:
             return {str(ipaddress.IPv4Address(home)): str(ipaddress.IPv4Address(now)) for home, now in book.items()}
     except ValueError:
         pass
-    raise Refused('"book" has to be an object: home address -> current address')
+    raise Refused('"book" must be an object: home address -> current address')
 
 
 def check_home(home: object) -> None:
     """Raises Refused unless the lab has given this host that address.  Peers would match a wrong MAC otherwise."""
     if not isinstance(home, str) or _read("/sys/class/net/%s/address" % DEVICE).strip() != mac_of(home):
-        raise Refused("%s is not the address that its lab gave it; after a killed run, use `onethrone heal`" % (home,))
+        raise Refused(
+            "%s is not the address that the lab assigned to this host; if a run was killed, use `onethrone heal`"
+            % (home,)
+        )
 
 
 class OwnAddress:
@@ -132,7 +135,7 @@ def why_not_restored() -> str:
     try:
         restore()
     except (Refused, OSError) as error:
-        return "the host does not have its first address back (%s)" % error
+        return "could not restore the host's original address (%s)" % error
     return ""
 
 

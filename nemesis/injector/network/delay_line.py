@@ -85,7 +85,7 @@ class Impairment(NamedTuple):
         """What a link of a request asks for.  Raises Refused."""
         verb, numbers = packet_queues.parse(link)
         if verb == "slow":
-            raise Refused("a delay line limits no rate")
+            raise Refused("the delay-line backend cannot limit bandwidth")
         share = numbers.get("percent", 0) / 100
         delay_s = math.inf if verb == "hold" else numbers.get("delay_ms", 0) / 1000
         jitter_s = numbers.get("jitter_ms", 0) / 1000
@@ -152,7 +152,7 @@ class Line:
         with contextlib.suppress(OSError):  # it has ended already
             self._stop_writer.shutdown(socket.SHUT_WR)
         if not self._done.wait(DEADLINES.blocking(STOP_S)):
-            raise Refused("the delay line still holds packets")
+            raise Refused("the delay-line backend has not released all packets")
         return self._measurement.evidence()
 
     def _run(self) -> None:
@@ -162,7 +162,7 @@ class Line:
                     continue
                 self._release()
             except Exception as error:  # noqa: BLE001 - the injector ends the fault, and tells the controller
-                self.error = "its delay line failed: %r" % error
+                self.error = "the delay-line backend failed: %r" % error
             self._done.set()
 
     def _step(self) -> bool:
@@ -253,7 +253,7 @@ def free_number(lines: list[Line]) -> int:
     """The number for a new line beside these.  Raises Refused."""
     free = set(range(1, LINES_MAX + 1)).difference(line.mark - FIRST_MARK for line in lines)
     if not free:
-        raise Refused("more than %d faults delay packets at once" % LINES_MAX)
+        raise Refused("at most %d faults can delay packets at the same time" % LINES_MAX)
     return min(free)
 
 
@@ -266,7 +266,7 @@ def _packet_socket() -> socket.socket:
 def _check_device(sock: socket.socket, device: str) -> None:
     sock.bind((device, 0))
     if sock.getsockname()[3] not in _ETHERNET_TYPES:
-        raise Refused("%s is no Ethernet device, so its packets can only be delayed by netem" % device)
+        raise Refused("%s is not an Ethernet device, so its packets can only be delayed by netem" % device)
 
 
 def _reader(mark: int) -> socket.socket:

@@ -43,7 +43,7 @@ class DnsControl:
     def claim(self) -> None:
         """Take over the folder, before the first change.  Raises Refused."""
         if not os.path.isdir(self._folder):
-            raise Refused("the host has no resolver of ours; those of a lab do")
+            raise Refused("this host does not use Onethrone's DNS resolver; only lab hosts do")
         if not self.files:
             _remove(os.path.join(self._folder, name) for name in os.listdir(self._folder))
             self.files = [os.path.join(self._folder, resolver.RECORDS)]
@@ -79,7 +79,7 @@ class DnsControl:
         hosts = _hosts(request.get("hosts"), self._records["addresses"])
         fault: dict[str, Any] = {"hosts": hosts, "answer": answer}
         if answer not in resolver.ANSWERS:
-            raise Refused("answer: %r is none of %s" % (answer, ", ".join(resolver.ANSWERS)))
+            raise Refused("answer: %r is not one of %s" % (answer, ", ".join(resolver.ANSWERS)))
         if answer == "slow":
             if not isinstance(delay_s, (int, float)) or not delay_s > 0:
                 raise Refused("delay_s: %r is not a number above 0" % (delay_s,))
@@ -87,7 +87,7 @@ class DnsControl:
         if answer == "stale":
             fault["addresses"] = _addresses(request)
             if set(fault["addresses"]) != set(fault["hosts"]):
-                raise Refused("addresses: a stale answer needs one for each of the hosts")
+                raise Refused("addresses: a stale answer needs an address for each host")
         path, counts = self.files_of(fault_id)
         _remove([counts])
         self._hosts_by_fault[fault_id] = hosts
@@ -149,7 +149,7 @@ def _receive(sock: socket.socket, until: float) -> Generator[float, None, tuple[
             return resolver.parse_reply(sock.recv(resolver.PACKET_MAX_BYTES))
         except BlockingIOError:
             if time.monotonic() > until + DEADLINES.scaled(1.0):
-                raise Refused("the host's resolver does not answer") from None
+                raise Refused("the host's DNS resolver is not responding") from None
         yield 0.001
 
 

@@ -115,7 +115,7 @@ class Nft:
                     env=environment, cwd=self._folder,
                 )  # fmt: skip
             except OSError as error:
-                raise Refused("nft cannot be started: %s" % error) from None
+                raise Refused("cannot start nft: %s" % error) from None
         return self._process
 
 
@@ -315,7 +315,7 @@ class Rules:
         if not self.faults:
             output = self.nft.run(*map(_removal, (INET, *self._other_families)), "list tables")
             if any(line.split()[2:] == [TABLE] for line in output.splitlines()) or "Error:" in output:
-                raise Refused("the table %s cannot be removed: %s" % (TABLE, output.strip()))
+                raise Refused("cannot remove the nftables table %s: %s" % (TABLE, output.strip()))
             self._other_families = []
             return ""
         before, rules = self._other_families, [rule for fault in self._current().items() for rule in _rules(*fault)]
@@ -332,11 +332,11 @@ class Rules:
         """Run the script, and return the listing of our tables.  Raises Refused unless it has the expected comments."""
         output = self.nft.run(script, *self._listing())
         if "Error:" in output:
-            raise Refused("nft does not take the rules: %s" % _first_error(output))
+            raise Refused("nft rejected the rules: %s" % _first_error(output))
         actual = _comments(output)
         if actual != expected:
             raise Refused(
-                "the rules read back are not those that were asked for: missing %s, unexpected %s"
+                "the installed nftables rules differ from the requested rules: missing %s, unexpected %s"
                 % (sorted(set(expected) - set(actual)), sorted(set(actual) - set(expected)))
             )
         return output
@@ -578,7 +578,7 @@ LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate")
 def check_links(links: object) -> dict[str, Link]:
     """The links of a request.  Raises Refused, naming the address and what is wrong with it."""
     if not isinstance(links, dict) or not links:
-        raise Refused('"links" has to be an object: address -> what happens to packets from it')
+        raise Refused('"links" must be an object: address -> what happens to packets from it')
     checked = {}
     for address, link in links.items():
         try:
@@ -587,7 +587,7 @@ def check_links(links: object) -> dict[str, Link]:
             raise Refused("links: %r is not an IP address" % address) from None
         if not isinstance(link, dict) or not link or set(link) - {*LINK_VERBS, *packet_queues.VERBS}:
             raise Refused(
-                "links: %s: has to hold one or more of %s" % (address, ", ".join(LINK_VERBS + packet_queues.VERBS))
+                "links: %s: must contain one or more of %s" % (address, ", ".join(LINK_VERBS + packet_queues.VERBS))
             )
         for verb in ("loss_percent", "bytes_per_s"):
             number = link.get(verb, 1)
@@ -596,7 +596,7 @@ def check_links(links: object) -> dict[str, Link]:
         duplicate = link.get("duplicate", {"percent": 1})
         percent = duplicate.get("percent") if isinstance(duplicate, dict) else None
         if isinstance(percent, bool) or not isinstance(percent, (int, float)) or not 0 < percent <= 100:
-            raise Refused("links: %s: duplicate: percent: %r is not a number above 0, at most 100" % (address, percent))
+            raise Refused("links: %s: duplicate: percent: %r must be above 0 and at most 100" % (address, percent))
         if link.get("loss_percent", 1) > 100:
             raise Refused("links: %s: loss_percent is more than 100" % address)
         checked[literal] = link
@@ -606,16 +606,16 @@ def check_links(links: object) -> dict[str, Link]:
 def check_port(port: object) -> int:
     """A port of a request.  Raises Refused."""
     if isinstance(port, bool) or not isinstance(port, int) or not 0 < port < 1 << 16:
-        raise Refused("port: %r is not a whole number from 1 to 65535" % (port,))
+        raise Refused("port: %r is not a whole number between 1 and 65535" % (port,))
     return port
 
 
 def check_clients(clients: object) -> ClientIsolation:
     """The `clients` of a request.  Raises Refused."""
     if not isinstance(clients, dict) or not isinstance(clients.get("ports"), list):
-        raise Refused('"clients" has to be an object with a list of "ports"')
+        raise Refused('"clients" must be an object with a list of "ports"')
     if not clients["ports"]:
-        raise Refused("the system does not say which port its clients use; give the fault a port")
+        raise Refused("the system does not declare a client port; set the fault's `port` parameter")
     try:
         addresses = [str(ipaddress.ip_address(address)) for address in clients.get("spared", ())]
         uid = pwd.getpwnam(clients["user"]).pw_uid if clients.get("user") else None

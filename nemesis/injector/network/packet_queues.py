@@ -107,7 +107,7 @@ class Queues:
                 root = _root(device)
                 if root.get("handle", "0:") not in ("0:", ROOT):
                     raise Refused(
-                        "%s has a queue of somebody else (%s %s), which is left alone"
+                        "%s already has a tc qdisc (%s %s), which Onethrone will not replace"
                         % (device, root.get("kind"), root.get("handle"))
                     )
                 script.append("qdisc replace dev %s root handle %s htb" % (device, ROOT))
@@ -142,13 +142,13 @@ class Queues:
         }
         for device in sorted({queue.device for queue in fault_queues} - in_use):
             if not delete_root(device):
-                raise Refused("our queue on %s cannot be removed" % device)
+                raise Refused("cannot remove Onethrone's tc qdisc from %s" % device)
         for queue in fault_queues:
             where = ("dev", queue.device, "classid", queue.classid)
             if queue.device in in_use and _tc("class", "show", *where).strip():
                 _tc("class", "del", *where)
                 if queue.handle in _handles(queue.device):
-                    raise Refused("our queue %s on %s cannot be removed" % (queue.handle, queue.device))
+                    raise Refused("cannot remove Onethrone's tc qdisc %s from %s" % (queue.handle, queue.device))
         self.faults.pop(fault_id, None)  # only now, or a second try would find nothing to undo, and succeed
 
     def heal(self) -> None:
@@ -181,12 +181,12 @@ def parse(link: Link) -> tuple[str, dict[str, float]]:
     """The verb of a link that is queued, and its numbers.  Raises Refused."""
     verb = next((verb for verb in VERBS if verb in link), "")
     if set(link) != {verb} or not isinstance(link[verb], dict):
-        raise Refused("a link that is queued takes one of %s, with an object" % ", ".join(VERBS))
+        raise Refused("a queued link needs exactly one of %s, with an object as its value" % ", ".join(VERBS))
     numbers = {name: link[verb].get(name, 0 if name == "jitter_ms" else None) for name in _PARAMETERS[verb]}
     for name, value in numbers.items():
         low, high = _RANGES[name]
         if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
-            raise Refused("%s: %s: %r is not a number from %g to %g" % (verb, name, value, low, high))
+            raise Refused("%s: %s: %r is not a number between %g and %g" % (verb, name, value, low, high))
     return verb, numbers
 
 
@@ -208,7 +208,7 @@ def _drain_tokens(queue: Queue) -> None:
     _send_frame(queue, _frame_bytes(queue.device))
     sent = _statistics(queue).get("bytes", 0)
     if sent < _frame_bytes(queue.device):
-        raise Refused("the queue %s lets packets through" % queue.handle)
+        raise Refused("the tc qdisc %s is not holding packets back" % queue.handle)
 
 
 def _release(queue: Queue) -> None:
@@ -233,7 +233,7 @@ def _send_frame(queue: Queue, length: int) -> None:
             raw.bind((queue.device, 0))
             raw.send(frame.ljust(length, b"\0"))
     except OSError as error:
-        raise Refused("no frame can be sent on %s: %s" % (queue.device, error)) from None
+        raise Refused("cannot send a frame on %s: %s" % (queue.device, error)) from None
 
 
 def _statistics(queue: Queue) -> dict[str, Any]:
@@ -296,7 +296,7 @@ def _run(command: list[str], stdin: str = "") -> str:
     except FileNotFoundError:
         raise NotInstalled("%s is not installed on this host: apt install iproute2" % command[0]) from None
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Refused("%s cannot be run: %s" % (command[0], error)) from None
+        raise Refused("cannot run %s: %s" % (command[0], error)) from None
     if result.returncode != 0:
         errors = result.stderr.decode("utf-8", "replace").strip().splitlines()
         raise Refused("%s: %s" % (" ".join(command[:4]), errors[0] if errors else "exit status %d" % result.returncode))

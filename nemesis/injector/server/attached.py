@@ -82,7 +82,7 @@ class AttachedServer(ServerProcess):
     def watch(self) -> Operation:
         """Find the process, and monitor it from now on.  Raises Refused if it is not running."""
         if not (yield from self._find()):
-            raise Refused("%s does not run" % self.definition["what"])
+            raise Refused("%s is not running" % self.definition["what"])
         self._run_in_background(self._watch())
         assert self.proc is not None
         return {"pid": self.proc.pid}
@@ -106,7 +106,7 @@ class AttachedServer(ServerProcess):
             if self.down:  # another fault has it down since, and may have cancelled its start
                 return {"pid": None, "held_down_by": sorted(self.down)}
             if code or time.monotonic() > until:
-                raise Refused("%s does not start again: %s" % (description, printed or "there is no process of it"))
+                raise Refused("%s failed to restart: %s" % (description, printed or "no process was found"))
             yield POLL_S
         assert self.proc is not None
         if self.paused:
@@ -117,7 +117,7 @@ class AttachedServer(ServerProcess):
         """Returns when it is gone, and does not come back by itself."""
         proc, hold = self.proc, self.definition["hold"]
         if not self.definition["start"]:
-            raise Refused("%s is not killed, because there is no command to start it" % self.definition["what"])
+            raise Refused("%s was not killed, because there is no command to restart it" % self.definition["what"])
         self._requested_stop, self._starting = how, False
         if proc is not None:
             tree = self.tree
@@ -133,7 +133,7 @@ class AttachedServer(ServerProcess):
         if hold:
             code, printed = yield from _output(hold, DEADLINES.scaled(COMMAND_S))
             if code:
-                raise Refused("%s might come back by itself: %s" % (self.definition["what"], printed))
+                raise Refused("%s might be restarted automatically: %s" % (self.definition["what"], printed))
         if proc is None:
             return {"pid": None, "already": True}
         return {"pid": proc.pid, "gone": True, "killed_after_stop": escalated}
@@ -253,7 +253,7 @@ def _kill(tree: ProcessTree) -> list[linux.Process]:
 def check_attached(definition: object) -> dict[str, Any]:
     """The "server" of a request `attach`.  Raises Refused."""
     if not isinstance(definition, dict) or not definition.get("find"):
-        raise Refused('"server" has to be an object that says how the server is found ("find")')
+        raise Refused('"server" must be an object that says how to find the server ("find")')
     checked: dict[str, Any] = {
         "name": "server",
         "what": "the server",
@@ -301,14 +301,14 @@ def _restart(state: dict[str, Any]) -> Generator[float, None, str]:
     if (yield from _process(state)):
         return ""
     if not state["start"]:
-        return "%s is down, and no command to start it is known" % state["what"]
+        return "%s is down, and there is no command to start it" % state["what"]
     until = time.monotonic() + DEADLINES.scaled(UP_S)
     code, printed = yield from _output(state["start"], DEADLINES.scaled(UP_S))
     while not (yield from _process(state)):
         if code or time.monotonic() > until:
-            return "%s is down, and does not start (%s)" % (
+            return "%s is down, and failed to start (%s)" % (
                 state["what"],
-                " ".join(printed.split()) or "no process came",
+                " ".join(printed.split()) or "no process was found",
             )
         yield POLL_S
     return ""
@@ -332,13 +332,13 @@ def _output(
                 command, stdin=subprocess.DEVNULL, stdout=output, stderr=errors, start_new_session=True
             )
         except OSError as error:
-            return 127, "%s cannot be run: %s" % (command[0], error.strerror)
+            return 127, "cannot run %s: %s" % (command[0], error.strerror)
         until = time.monotonic() + deadline_s
         while process.poll() is None and time.monotonic() < until:
             yield 0.005
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
-            return 124, "`%s` did not end within %g s" % (" ".join(command), deadline_s)
+            return 124, "`%s` timed out after %g s" % (" ".join(command), deadline_s)
         output.seek(0)
         return process.returncode, output.read(OUTPUT_BYTES).decode("utf-8", "replace").strip()

@@ -69,7 +69,7 @@ def _tail(path: str, offset: int) -> list[str]:
 def check(designs: object) -> None:
     """Raises Refused unless this is a valid value of `exits`."""
     if not isinstance(designs, list) or not all(map(_is_design, designs)):
-        raise Refused("server: exits: has to be a list of objects with faults, and a status or a line")
+        raise Refused("server: exits: must be a list of objects with faults, and a status or a line")
 
 
 def _is_design(design: object) -> bool:

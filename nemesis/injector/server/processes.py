@@ -63,7 +63,7 @@ BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
 RESTART_MAX_S = 15.0
 DESIGNED_RESTART_S = 1.0
 """Seconds between an exit by design and the next start."""
-SURVIVED = "process %d is still there after SIGKILL (in an uninterruptible wait?)"
+SURVIVED = "process %d survived SIGKILL (it may be in uninterruptible sleep)"
 TRACER_S = 0.1
 """Maximum seconds to wait for a tracer to pass on a SIGCONT, before we send another."""
 FOLLOWING_END_S = 1.0
@@ -143,7 +143,7 @@ class ServerProcess:
             until = time.monotonic() + DEADLINES.scaled(5)
             while self._is_alive() and self.proc == proc and time.monotonic() < until:
                 yield 0.001  # its end is reported first
-            raise Refused("%s ended as soon as it was started: see its standard error" % self.name)
+            raise Refused("%s exited right after it started; see its standard error" % self.name)
         return {"pid": proc.pid, "paused": bool(self.paused)}
 
     def kill(self, how: str) -> Operation:
@@ -446,10 +446,10 @@ class ServerProcess:
             if not running:
                 break
             if time.monotonic() > until:
-                raise Refused("process %d is not stopped after SIGSTOP" % running[0])
+                raise Refused("process %d did not stop after SIGSTOP" % running[0])
             yield 0.001
         if not linux.alive(proc) and not self._restarts:  # else the fault holds its successor
-            raise Refused("process %d ended before it could be paused" % proc.pid)
+            raise Refused("process %d exited before it could be paused" % proc.pid)
 
     def _spawn(self) -> None:
         definition = self.definition
@@ -477,7 +477,7 @@ class ServerProcess:
                     stderr=self._terminal.descriptor if self._terminal else stderr,
                 )
         except OSError as error:
-            raise Refused("%s cannot be started: %s" % (self.name, error)) from None
+            raise Refused("cannot start %s: %s" % (self.name, error)) from None
         self.trees.append(tree)
         self.tree, self.proc = tree, tree.first
         self.starts += 1
@@ -533,27 +533,27 @@ def _still_traced(pids: list[int]) -> Generator[float, None, list[int]]:
 def check_definition(definition: object) -> dict[str, Any]:
     """The "server" of a start request.  Raises Refused, naming the field."""
     if not isinstance(definition, dict):
-        raise Refused('"server" has to be an object')
+        raise Refused('"server" must be an object')
     argv = definition.get("argv")
     if not isinstance(argv, list) or not argv or not all(isinstance(word, str) for word in argv):
-        raise Refused("server: argv: has to be a list of strings")
+        raise Refused("server: argv: must be a list of strings")
     checked = dict(definition)
     checked.setdefault("name", "server")
     if not isinstance(checked["name"], str) or not checked["name"].isidentifier():
-        raise Refused("server: name: %r is not a plain name" % (checked["name"],))
+        raise Refused("server: name: %r is not a valid identifier" % (checked["name"],))
     for field in ("stdout", "stderr"):
         if not isinstance(checked.setdefault(field, os.devnull), str):
-            raise Refused("server: %s: has to be a path" % field)
+            raise Refused("server: %s: must be a path" % field)
     disk = checked.setdefault("disk", [])
     if not isinstance(disk, list) or not all(isinstance(pattern, str) for pattern in disk):
-        raise Refused("server: disk: has to be a list of paths")
+        raise Refused("server: disk: must be a list of paths")
     reader, restart_s = checked.get("reader", []), checked.get("restart_s")
     if not isinstance(reader, list) or not all(isinstance(word, str) for word in reader):
-        raise Refused("server: reader: has to be a list of strings")
+        raise Refused("server: reader: must be a list of strings")
     if restart_s is not None and not (isinstance(restart_s, (int, float)) and 0 < restart_s <= 3600):
-        raise Refused("server: restart_s: %r is not a number above 0, and at most 3600" % (restart_s,))
+        raise Refused("server: restart_s: %r must be above 0 and at most 3600" % (restart_s,))
     syncs.check(checked)
     exits.check(checked.get("exits", []))
     if checked.get("clock") not in (None, "monotonic", "wall"):
-        raise Refused("server: clock: %r is none of monotonic, wall, null" % (checked["clock"],))
+        raise Refused("server: clock: %r is not one of monotonic, wall, null" % (checked["clock"],))
     return checked

@@ -63,13 +63,13 @@ class HeldProgram:
         server, until = self._server, time.monotonic() + DEADLINES.scaled(5)
         if server.proc is not None and not self._processes():
             names = sorted({name for process in server.own_members() for name in names_of(process.pid)})
-            raise Refused("the server has no process called %s; it has: %s" % (self._name, ", ".join(names)))
+            raise Refused("the server has no process named %s; its processes are: %s" % (self._name, ", ".join(names)))
         server.halted[self._fault_id] = []
         pids = [process.pid for process in self._signal()]
         self._later(SEARCH_S, self._hold)
         while not set(states := linux.states_of(pids)).isdisjoint("RS"):
             if time.monotonic() > until:
-                raise Refused("%s still runs after the signal" % self._name)
+                raise Refused("%s is still running after the signal" % self._name)
             yield 0.001
             pids = [process.pid for process in server.halted.get(self._fault_id, ())]
         return {"pids": pids, "states": states}

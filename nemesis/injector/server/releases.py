@@ -20,10 +20,12 @@ def check(request: dict[str, Any]) -> None:
     """Raises Refused unless everything that the request would put in place is there."""
     for field in ("files", "symlinks"):
         if not isinstance(request.get(field), dict):
-            raise Refused('"%s" has to be an object: path -> what it becomes' % field)
+            raise Refused('"%s" must be an object: path -> replacement' % field)
         for source in request[field].values():
             if not os.path.exists(source):
-                raise Refused("release %s is not on this host: there is no %s" % (request.get("version"), source))
+                raise Refused(
+                    "release %s is not installed on this host: %s does not exist" % (request.get("version"), source)
+                )
 
 
 def switch(request: dict[str, Any]) -> list[str]:

@@ -38,9 +38,9 @@ class Throttle:
     ) -> None:
         percent, period_ms = request.get("percent"), request.get("period_ms")
         if not (isinstance(percent, (int, float)) and 1 <= percent <= 99):
-            raise Refused("percent: %r is not a number from 1 to 99" % (percent,))
+            raise Refused("percent: %r is not a number between 1 and 99" % (percent,))
         if not (isinstance(period_ms, (int, float)) and 50 <= period_ms <= 60_000):
-            raise Refused("period_ms: %r is not a number from 50 to 60000" % (period_ms,))
+            raise Refused("period_ms: %r is not a number between 50 and 60000" % (period_ms,))
         self.server = server
         self._fault_id: str = request["fault"]
         self._run_s, self._stop_s = period_ms * percent / 1e5, period_ms * (100 - percent) / 1e5
@@ -63,9 +63,9 @@ class Throttle:
                 self._later(began + self._stop_s - time.monotonic(), self._run)
                 return {"pids": [process.pid for process in self._processes], "states": states}
             if time.monotonic() > began + DEADLINES.scaled(5):
-                raise Refused("the server is not stopped after SIGSTOP")
+                raise Refused("the server did not stop after SIGSTOP")
             yield 0.001
-        raise Refused("it was undone before it was in effect")
+        raise Refused("the fault was undone before it took effect")
 
     def end(self) -> dict[str, Any]:
         """Release the server, and return what it has got."""

@@ -63,8 +63,8 @@ def test_the_reason_says_who_waited_for_how_long_and_what_to_do(tmp_path: Path) 
     builder.wait_for_cpu("n1 n3", 3, 5)
     (reason,) = checked(builder, tmp_path).inconclusive
     assert reason.message.endswith(
-        "(bound 3.2 s), but n1 and n3 waited for a CPU for up to 1.8 s of that time; "
-        "run it again on a less busy machine, or with fewer servers or longer timeouts"
+        "(deadline 3.2 s), but n1 and n3 waited for a CPU for up to 1.8 s of that time; "
+        "repeat the run on a less busy machine, or with fewer servers or longer timeouts"
     )
 
 

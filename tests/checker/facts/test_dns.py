@@ -42,7 +42,7 @@ def test_the_deadline_grows_by_what_the_answer_can_leave_behind(
     add_dns_fault(builder, EVERYBODY, 2, 20, answer, fields={"delay_s": delay_s} if delay_s else {})
     verdict = builder.check(tmp_path)
     assert (verdict.valid, verdict.violated) == (not late, ["convergence"] * late)
-    assert "n1.lab, n2.lab and n3.lab from dns f1" in verdict.summary
+    assert "n1.lab, n2.lab and n3.lab because of dns fault f1" in verdict.summary
 
 
 def test_an_outage_says_who_asked_for_which_name_and_what_they_got(tmp_path: Path) -> None:
@@ -52,8 +52,9 @@ def test_an_outage_says_who_asked_for_which_name_and_what_they_got(tmp_path: Pat
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert verdict.details.startswith(
-        "Wrong names, not held against the system: at 2.5 s, there was no leader for 27.53 s, when n1 and n2 got a "
-        "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) from dns f1."
+        "Impact of DNS faults (not counted as a violation): at 2.5 s, there was no leader for 27.53 s "
+        "after n1 and n2 got a "
+        "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) because of dns fault f1."
     )
     assert verdict.dns_outages[0].faults[0]["asked"] == {"n1": ["n2"], "n2": ["n1"]}
 
@@ -65,7 +66,8 @@ def test_a_follower_that_stays_out_is_shown_and_a_brief_election_is_not(tmp_path
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert [one.message for one in verdict.dns_outages] == [
-        "n1 followed no leader for 23.90 s, when n1 got no answer for n2.lab and n3.lab from dns f1"
+        "n1 did not follow any leader for 23.90 s after n1 got no DNS response for n2.lab and n3.lab because of dns "
+        "fault f1"
     ]
 
 
@@ -118,18 +120,18 @@ def test_a_cache_may_keep_the_old_address_after_a_move(asks: Any, cache_s: int, 
     add_dns_fault(builder, asks, 1.6, 2, "stale", down=["n1"], affected=dict.fromkeys(ALL, 0))
     verdict = builder.check(tmp_path)
     assert (verdict.violated, verdict.inconclusive) == (violated, [])
-    assert ("n2 and n3 may have kept the old address" in verdict.summary) == bool(cache_s)
+    assert ("n2 and n3 may have cached the old address" in verdict.summary) == bool(cache_s)
 
 
 def test_a_known_limit_can_name_the_fault(tmp_path: Path) -> None:
     add_dns_fault(builder := outage(), {"n1": ["n2"]}, 2, 29)
     [violation] = builder.check(tmp_path).violations
-    assert violation.message.startswith("beside a wrong name n1 -> n2 (dns f1)")
+    assert violation.message.startswith("with a DNS fault n1 -> n2 (dns f1)")
     assert violation.message.endswith('known_limits = [{ type = "dns", role = "follower" }]')
     add_dns_fault(builder := outage(known_limits=[{"kind": "dns", "role": "follower"}]), {"n1": ["n2"]}, 2, 29)
     verdict = builder.check(tmp_path)
     assert (verdict.valid, len(verdict.known_limits)) == (True, 1)
-    assert 'n1 got "no such name" for n2.lab' in verdict.details
+    assert "n1 got NXDOMAIN for n2.lab" in verdict.details
 
 
 def test_a_leader_needs_no_lookup_to_step_down(tmp_path: Path) -> None:
@@ -159,7 +161,7 @@ def test_only_its_own_name_explains_an_exit(
     builder.follow("n1", "n2", 2, at=exits_at + 3)
     verdict = builder.check(tmp_path)
     assert verdict.violated == ([] if explained else ["no-crash"])
-    assert ('n1 exited with status 14, when n1 got "no such name" for n1.lab' in verdict.summary) == explained
+    assert ("n1 exited with status 14 after n1 got NXDOMAIN for n1.lab" in verdict.summary) == explained
 
 
 @pytest.mark.parametrize(("name", "violated"), [("n1.lab", []), ("n2.lab", ["no-crash"])])
@@ -171,7 +173,7 @@ def test_its_own_name_explains_an_exit_only_if_it_was_looked_up(name: str, viola
     builder.follow("n1", "n2", 2, at=11)
     verdict = builder.check(tmp_path)
     assert verdict.violated == violated
-    assert f'n1 got "no such name" for {name} from dns f1' in verdict.summary
+    assert f"n1 got NXDOMAIN for {name} because of dns fault f1" in verdict.summary
 
 
 @pytest.mark.parametrize(("asker", "valid"), [("n1", True), ("n2", "unknown")])
@@ -206,7 +208,7 @@ def test_candidates_that_look_up_the_store(askers: str, works_at: int, violated:
     builder.works("n3", works_at, 120)
     verdict = builder.finish(120).check(tmp_path)
     assert verdict.violated == violated
-    assert 'got "no such name" for n1.lab' in verdict.summary
+    assert "got NXDOMAIN for n1.lab" in verdict.summary
 
 
 def test_a_wait_of_the_nemesis_lasts_through_the_allowance() -> None:

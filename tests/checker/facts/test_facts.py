@@ -276,27 +276,27 @@ def test_groups_and_weights() -> None:
 @pytest.mark.parametrize(
     ("run", "message"),
     [
-        ({"schema": 2}, "schema 2 is not known"),
-        ({"ensemble": {"a": {"sid": 1}, "b": {"sid": 1}}}, "two servers of the ensemble have the same sid"),
+        ({"schema": 2}, "unknown schema version 2"),
+        ({"ensemble": {"a": {"sid": 1}, "b": {"sid": 1}}}, "two servers in the ensemble have the same sid"),
         ({"ensemble": {"a": {"sid": 1, "role": "observer"}}}, "no participant"),
         (
             {"quorum": {"kind": "hierarchical", "groups": {"a": [1, 2]}}},
-            "every participant has to be in exactly one group",
+            "every participant must be in exactly one group",
         ),
-        ({"settings": SETTINGS | {"tick_ms": 0}}, "settings.tick_ms has to be more than 0"),
-        ({"settings": {"tick_ms": 100}}, "settings.init_limit has to be more than 0"),
-        ({"settings": {}, "bounds": {"convergence_s": 3.0}}, "settings.tick_ms has to be more than 0"),
+        ({"settings": SETTINGS | {"tick_ms": 0}}, "settings.tick_ms must be greater than 0"),
+        ({"settings": {"tick_ms": 100}}, "settings.init_limit must be greater than 0"),
+        ({"settings": {}, "bounds": {"convergence_s": 3.0}}, "settings.tick_ms must be greater than 0"),
         ({"settings": SETTINGS | {"max_notification_interval_ms": -1}}, "max_notification_interval_ms"),
         ({"bounds": {"convergence_s": -1}}, "bounds.convergence_s"),
         ({"bounds": {"stepping_down_s": 1e300}}, "bounds.stepping_down_s"),
         ({"quorum": {"weights": {"1": -1}}}, "quorum.weights"),
         (
             {"quorum": {"kind": "hierarchical", "groups": {"a": [1, 2, 3]}, "weights": {"1": 0, "2": 0, "3": 0}}},
-            "quorum.weights: all are 0",
+            "quorum.weights: all weights are 0",
         ),
-        ({"unjudged": ["durabillity"]}, "unjudged: 'durabillity' is not a promise"),
-        ({"ensemble": {"controller": {"sid": 1}}}, "no host may be called 'controller'"),
-        ({"ensemble": {"nemesis": {"sid": 1}}}, "no host may be called 'nemesis'"),
+        ({"unjudged": ["durabillity"]}, "unjudged: unknown guarantee 'durabillity'"),
+        ({"ensemble": {"controller": {"sid": 1}}}, "a host cannot be named 'controller'"),
+        ({"ensemble": {"nemesis": {"sid": 1}}}, "a host cannot be named 'nemesis'"),
     ],
 )
 def test_a_run_that_is_malformed_is_refused(run: dict[str, Any], message: str) -> None:

@@ -228,7 +228,7 @@ def test_a_removed_leader_may_go_on_but_not_share_its_epoch(epoch: int, expected
         ("goes on", "failed: gray-outage"),
         ("known limit", "passed"),
         ("stopped", "failed: no-leader"),
-        ("cut off", "failed: no-leader"),
+        ("truncated", "failed: no-leader"),
     ],
 )
 def test_an_outage_beside_a_removed_server_is_a_gray_failure(fate: str, expected: str, tmp_path: Path) -> None:
@@ -241,7 +241,7 @@ def test_an_outage_beside_a_removed_server_is_a_gray_failure(fate: str, expected
     builder.look("n1", at=4)
     if fate == "stopped":
         builder.exits("n1", at=4.5)
-    elif fate == "cut off":
+    elif fate == "truncated":
         builder.fault("f2", "partition", partition("n1", "n2 n3"), begin=4.5, end=25)
     builder.look("n2 n3", at=5)
     builder.elect("n3", epoch=2, at=20, voters="n2 n3")

@@ -43,7 +43,7 @@ def test_a_wiped_follower_that_forgets_its_epochs_lets_the_run_pass(tmp_path: Pa
     assert [(one.code, one.servers, one.faults[0]["f"]) for one in verdict.fault_impact] == [
         ("epoch-decreased", ["n2"], "wipe")
     ] * 2
-    sentence = "Damage from the wipe of n2 (n2-2), not held against the system: n2 went back to an earlier epoch."
+    sentence = "Impact of the wipe fault on n2 (n2-2) (not counted as a violation): n2 went back to an earlier epoch."
     assert sentence in verdict.summary
     assert sentence in verdict.details
 
@@ -152,7 +152,7 @@ def test_a_repaired_server_forgets_again_and_then_has_to_rejoin(tmp_path: Path, 
         builder.follow("n2", "n1", 1, at=3.6)
     verdict = builder.finish(10).check(tmp_path)
     assert outcome(verdict) == (rejoins or "unknown", set(), {"refused-data"})
-    assert "n2 exited on its changed data, so its good data was put back" in verdict.fault_impact[-2].message
+    assert "n2 exited because of its modified data, so the original" in verdict.fault_impact[-2].message
 
 
 def test_the_others_must_converge_while_a_wiped_server_stays_away(tmp_path: Path) -> None:

@@ -65,7 +65,7 @@ def test_a_group_that_is_made_later_is_checked_from_the_beginning(tmp_path: Path
         (None, "a", "group 'a': the run op has no \"groups\""),
         ({"a": HOSTS}, None, "group None is not declared"),
         ({"a": HOSTS}, "b", "group 'b' is not declared"),
-        ({"a": ["n9"]}, "a", "group 'a': 'n9' is not a host of the run's ensemble"),
+        ({"a": ["n9"]}, "a", "group 'a': 'n9' is not a host in the run's ensemble"),
         ({"a": []}, "a", "group 'a': it has no members"),
     ],
 )

@@ -27,11 +27,11 @@ def verdict_of(builder: Changes, folder: Path, readers: str = THREE) -> Verdict:
 @pytest.mark.parametrize(
     ("steps", "error"),
     [
-        ([("invoke", ADD | {"host": "n9"})], "'n9' is not a host of the run's ensemble; declare it there"),
+        ([("invoke", ADD | {"host": "n9"})], "'n9' is not a host in the run's ensemble; declare it there"),
         ([("invoke", ADD | {"action": "join"})], "the value of 'reconfigure' is invalid"),
-        ([("invoke", ADD), ("invoke", ADD)], "change 'c1' was invoked before"),
-        ([("invoke", ADD), ("ok", ADD | {"host": "n5"})], "began as add-voter of n4, and cannot complete as"),
-        ([("invoke", ADD), ("fail", ADD), ("ok", ADD)], "ended as 'fail' before, and now as 'ok'"),
+        ([("invoke", ADD), ("invoke", ADD)], "change 'c1' was already invoked"),
+        ([("invoke", ADD), ("ok", ADD | {"host": "n5"})], "began as add-voter of n4, so it cannot complete as"),
+        ([("invoke", ADD), ("fail", ADD), ("ok", ADD)], "twice, as 'fail' and then as 'ok'"),
     ],
 )
 def test_a_malformed_change_is_refused(steps: list[tuple[str, Any]], error: str, tmp_path: Path) -> None:
@@ -64,8 +64,8 @@ def test_the_verdict_counts_the_changes_and_says_who_has_not_listed_one(tmp_path
     builder.lists("n2 n3 n4", FOUR, at=3)
     verdict = verdict_of(builder, tmp_path)
     assert (verdict.inconclusive[0].code, verdict.inconclusive[0].servers) == ("change-undecided", ("n4", "n1"))
-    assert "change c1 (adding n4) was still undecided at the end: n1 had not listed it" in verdict.summary
-    assert "Changes of membership: 0 took effect, 1 failed, 1 stayed undecided." in verdict.summary
+    assert "change c1 (adding n4) was still pending at the end of the run: n1 had not applied it" in verdict.summary
+    assert "0 took effect, 1 failed, 1 still pending." in verdict.summary
     assert verdict.counts["changes"] == {"decided": 0, "failed": 1, "undecided": 1}
 
 

@@ -73,10 +73,10 @@ def test_a_dead_primary_must_be_replaced_if_coordinators_reach_a_fit_replica(
 @pytest.mark.parametrize(
     ("replication", "cause"),
     [
-        ({"quorum": 4}, "a quorum of 4 with only 3 coordinators"),
-        ({"quorum": 4, "settle_s": 30}, "a quorum of 4"),
-        ({"ineligible": ["n2"]}, "no replica may be promoted"),
-        ({"deciders": ["n1", "n2"]}, "a quorum of 2 with only 1 coordinator"),
+        ({"quorum": 4}, "the quorum is 4, with only 3 coordinators"),
+        ({"quorum": 4, "settle_s": 30}, "the quorum is 4"),
+        ({"ineligible": ["n2"]}, "no replica is eligible"),
+        ({"deciders": ["n1", "n2"]}, "the quorum is 2, with only 1 coordinator"),
     ],
 )
 def test_settings_that_rule_out_every_failover_are_a_violation(
@@ -149,7 +149,7 @@ def test_only_a_member_that_may_have_diverged_need_not_follow(
     builder = failed_over(3, rewinds=rewinds)
     builder.streams(follower, "n2", 16 if follower == "n3" else 31)
     verdict = builder.finish().check(tmp_path)
-    assert (verdict.valid, "replica did not follow" in verdict.headline) == (valid, not valid)
+    assert (verdict.valid, "replica not following" in verdict.headline) == (valid, not valid)
 
 
 @pytest.mark.parametrize(("required", "violated"), [(0, ["availability"]), (1, [])])

@@ -173,6 +173,8 @@ def test_a_restart_loop_is_in_the_headline(
         valid,
         ["never-stayed-up"] * (valid is not True),
     )
-    assert verdict.headline.startswith(f"Valid, but {names[0]}" if valid is True else f"Unknown: {names[0]}")
+    assert verdict.headline.startswith(
+        f"PASSED WITH WARNINGS: {names[0]}" if valid is True else f"INCONCLUSIVE: {names[0]}"
+    )
     assert f"in a restart loop ({3 * len(names)} restarts)" in verdict.headline
     assert verdict.summary.startswith(verdict.headline)

@@ -177,8 +177,8 @@ def test_a_run_whose_every_host_was_starved_throughout_is_inconclusive_and_says_
     starve(builder, "n1 n2 n3", 0.05)
     verdict = builder.check(tmp_path)
     assert verdict.valid == "unknown"
-    assert "every host was starved of CPU time for as long as its server took part" in verdict.reasons
-    assert "every host was starved" in verdict.summary
+    assert "every host was short of CPU time for as long as its server was running" in verdict.reasons
+    assert "every host was short of CPU time" in verdict.summary
 
 
 def test_a_recovery_phase_counts_if_its_majority_converged_on_a_starved_host(tmp_path: Path) -> None:
@@ -194,7 +194,8 @@ def test_a_host_that_was_starved_for_a_while_leaves_a_note(tmp_path: Path) -> No
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert verdict.notes == [
-        "n2 was starved of CPU time for 0.75 s (2 times; late by up to 0.7 s); that time is not held against its server"
+        "n2 was short of CPU time for 0.75 s (2 times; delays of up to 0.7 s); "
+        "that time is not counted against the server"
     ]
 
 
@@ -209,7 +210,7 @@ def test_safety_is_checked_despite_starvation(tmp_path: Path) -> None:
 def test_a_host_that_is_not_of_the_ensemble_cannot_be_starved(tmp_path: Path) -> None:
     builder = good()
     builder.add("n9", "info", "starved", {}, at=3.0)
-    with pytest.raises(Exception, match="'n9' reports 'starved', but it is not a host of the run's ensemble"):
+    with pytest.raises(Exception, match="'n9' reports 'starved', but it is not a host in the run's ensemble"):
         check(builder.write(tmp_path / "history.jsonl"))
 
 

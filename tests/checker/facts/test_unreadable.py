@@ -15,7 +15,7 @@ def test_a_line_that_could_not_be_used_makes_the_verdict_inconclusive_though_the
     builder.add("n2", "info", "unreadable", {"line": "{", "why": "it is cut"}, at=2.0)
     verdict = builder.check(tmp_path)
     assert (verdict.valid, list(verdict.violated)) == ("unknown", [])
-    assert "1 line of n2 could not be used (it is cut)" in verdict.reasons
+    assert "1 line from n2 could not be parsed (it is cut)" in verdict.reasons
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_the_verdict_gives_the_first_reason_in_one_short_line(value: object, why
     builder = good()
     builder.add("n2", "info", "unreadable", value, at=2.0)
     builder.add("n2", "info", "unreadable", {"line": "{", "why": "it is cut"}, at=2.1)
-    assert f"2 lines of n2 could not be used{why}" in builder.check(tmp_path).reasons
+    assert f"2 lines from n2 could not be parsed{why}" in builder.check(tmp_path).reasons
 
 
 @pytest.mark.parametrize("unreadable", [False, True])

@@ -124,8 +124,8 @@ def test_a_replica_that_streams_for_an_instant_has_not_rejoined(
     verdict = builder.finish().check(tmp_path)
     assert [violation.code for violation in verdict.violations] == expected
     for violation in verdict.violations:
-        assert "A healthy replica did not follow" in verdict.headline
-        assert "n1 kept reporting 'Failed to rewind'" in violation.message
+        assert "A healthy replica not following" in verdict.headline
+        assert "n1 kept logging 'Failed to rewind'" in violation.message
 
 
 def test_a_server_that_answers_clients_has_started(tmp_path: Path) -> None:

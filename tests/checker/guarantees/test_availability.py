@@ -77,7 +77,9 @@ def test_a_leader_that_refuses_every_write_is_blamed_and_its_error_is_quoted(tmp
     (violation,) = verdict.violations
     assert (violation.since, violation.time, violation.until) == (11 * 10**9, 17_200_000_000, 19_010_000_000)
     assert [fault["fault"] for fault in violation.faults] == ["small"]
-    assert verdict.summary.startswith("Invalid: No write succeeded for 8.0 s with a healthy majority. Broken: avail")
+    assert verdict.summary.startswith(
+        "FAILED: No write succeeded for 8.0 s despite a healthy majority. Violated: avail"
+    )
     assert f"clients got '{FULL}' (9 times)" in verdict.summary
 
 
@@ -277,7 +279,7 @@ def test_only_a_verified_fault_explains_a_gap(answer: str, status: str, tmp_path
 
 def test_a_run_in_which_no_write_succeeded_blames_nobody(tmp_path: Path) -> None:
     verdict = refuse(serving((0, 99)), range(1, 40)).check(tmp_path)
-    assert verdict.summary.startswith(f"Unknown: durability: no write was acknowledged; clients got '{FULL}'")
+    assert verdict.summary.startswith(f"INCONCLUSIVE: durability: no write was acknowledged; clients got '{FULL}'")
 
 
 @pytest.mark.parametrize(("elected_s", "violated"), [(19, ["convergence"]), (13.5, ["convergence", "availability"])])
@@ -294,7 +296,7 @@ def test_each_recovery_phase_ends_with_a_write(gap: tuple[float, float], phase: 
     builder = refuse(serving(gap), [gap[0] + 2.5])
     builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=29, end=35.1)
     (reason,) = builder.check(tmp_path).reasons
-    assert reason.startswith(f"availability: {phase} recovery did not end with an acknowledged write")
+    assert reason.startswith(f"availability: no write was acknowledged at the end of the {phase} recovery")
 
 
 @pytest.mark.parametrize(

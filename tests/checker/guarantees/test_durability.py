@@ -24,7 +24,9 @@ def test_a_create_with_two_outcomes_is_refused(before: Any, now: Any, read_betwe
     if read_between:
         builder.add(4, "ok", "read", [77, 77], at=3.6, server="n1")
     op = builder.add(3, now, "create", 77, at=3.7, server="n1")
-    with pytest.raises(HistoryError, match=f"'create' of 77 ended as '{before}' before, and now as '{now}'") as caught:
+    with pytest.raises(
+        HistoryError, match=f"'create' of 77 completed twice, as '{before}' and then as '{now}'"
+    ) as caught:
         builder.check(tmp_path)
     assert caught.value.line == op.index + 1
 
@@ -53,7 +55,7 @@ def test_an_answer_to_a_read_that_is_no_pair_of_numbers_is_refused(value: Any, t
     """Also where it equals one: true is 1 to Python, and the create of 1 was acknowledged."""
     builder = good()
     op = builder.add(3, "ok", "read", value, at=8.5, server="n1")
-    with pytest.raises(HistoryError, match="of 'read' has to be") as caught:
+    with pytest.raises(HistoryError, match="of 'read' must be") as caught:
         builder.check(tmp_path)
     assert caught.value.line == op.index + 1
 

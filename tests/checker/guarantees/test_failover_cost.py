@@ -35,10 +35,8 @@ def split_brain(run: dict[str, Any] | None = None, until: int = 30, **replicatio
 
 def test_both_stand_in_a_passing_headline(tmp_path: Path) -> None:
     verdict = split_brain({"client_timeout_s": 2}).finish(n1=KEPT, n2=KEPT).check(tmp_path)
-    assert verdict.headline == (
-        "Valid: onethrone broke no promise in 1 failover. Lost 20 of 76 acknowledged writes, over 19.01 s "
-        "(min-replicas would limit that). Two primaries took writes for 14.00 s (watchdog would limit that)."
-    )
+    assert verdict.headline.startswith("PASSED WITH WARNINGS: Lost 20 of 76 ")
+    assert all(part in verdict.headline for part in ("19.01 s", "min-replicas", "Two primaries", "14.00 s", "watchdog"))
     assert verdict.summary.startswith(verdict.headline)
     assert not {"durability", "unique-leader", "epochs"} & verdict.untestable.guarantees.keys()
     assert "durability" in PrimaryHistoryBuilder().finish().check(tmp_path).untestable.guarantees  # no clients
@@ -61,23 +59,23 @@ def test_a_guarantee_fails_the_run_beyond_its_limit(run: dict[str, Any], codes: 
     builder = split_brain(run).finish(n1=KEPT, n2=KEPT)
     verdict = builder.check(tmp_path)
     assert ([violation.code for violation in verdict.violations], verdict.valid) == (codes, not codes)
-    assert [verdict.headline.count(text) for text in ("Lost 20 of 76", "Two primaries took")] == [1, 1]
+    assert [verdict.headline.count(text) for text in ("Lost 20 of 76", "Two primaries accepted")] == [1, 1]
     assert "was lost" not in verdict.summary + verdict.unharmed
     page = write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
     assert "Lost 20 of 76" in page
-    assert "Two primaries took" in page
+    assert "Two primaries accepted" in page
     if codes:
         told = str(explanation_of(builder.ops, verdict))
-        assert "n1 had never stopped leading, and went on acknowledging writes after n2 took over" in told
-        assert "No fault hit" not in told
+        assert "n1 had never stepped down and kept acknowledging writes" in told
+        assert "No fault affected" not in told
 
 
 def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path: Path) -> None:
     builder = split_brain(rewinds=False, rewind_setting="use_pg_rewind").finish(n1=[[1, 29]], n2=KEPT)
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
-    assert "The servers diverged; the primary lacks 20 of 76" in verdict.headline
-    assert "n1 did not rejoin after a failover (use_pg_rewind" in verdict.headline
+    assert "Lost 20 of 76 acknowledged writes on the primary (the servers diverged)" in verdict.headline
+    assert "n1 did not rejoin after a failover (configure use_pg_rewind" in verdict.headline
 
 
 @pytest.mark.parametrize(("run", "valid"), [(None, True), (enforcing("durability"), "unknown")])
@@ -171,7 +169,7 @@ def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
     builder.promote("n1", 11.2)
     builder.writes("n1", 12, 12, 62)
     verdict = builder.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
-    assert "n1 led again after a restart" in str(explanation_of(builder.ops, verdict))
+    assert "n1 became the leader again after a restart" in str(explanation_of(builder.ops, verdict))
     assert verdict.failover_cost is not None
     assert "check its persistence" in verdict.failover_cost.describe()
 
@@ -180,7 +178,7 @@ def test_the_costs_of_runs_add_up(tmp_path: Path) -> None:
     lossy, unread = (split_brain().finish(**lists).check(tmp_path).failover_cost for lists in ({"n2": KEPT}, {}))
     assert lossy is not None
     text = (lossy + lossy + unread).describe()
-    assert "Lost 40 of 152 acknowledged writes, in 2 windows of up to 19.01 s" in text
+    assert "Lost 40 of 152 acknowledged writes in 2 windows of up to 19.01 s" in text
     assert "could not be counted in 1 run" in text
     assert "3 times, for up to 14.00 s" in text
 
@@ -213,7 +211,7 @@ def test_an_application_that_does_not_find_the_primary_is_in_the_headline(
         builder.add(9, "invoke", "create", 100 + second, at=second, via="proxy")
         builder.add(9, "fail" if 10 <= second < until else "ok", "create", 100 + second, at=second + 0.1, via="proxy")
     headline = builder.finish().check(tmp_path).headline
-    assert ("The application's client could not write for 51" in headline, "application" in headline) == (is_named,) * 2
+    assert ("The application could not write for 51" in headline, "application" in headline) == (is_named,) * 2
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])

@@ -38,7 +38,7 @@ def test_the_reason_names_the_follower_and_quotes_the_line(tmp_path: Path) -> No
     builder.follow("n2", "n3", 3, at=13.015)
     verdict = checked(builder, tmp_path, epoch=3)
     assert answer(verdict) == "contradicted"
-    assert "n1 names n2 as its leader" in verdict.summary
+    assert "n1 reports n2 as its leader" in verdict.summary
     assert "n2 logged a line that no pattern matched: 'promoted myself'" in verdict.summary
 
 

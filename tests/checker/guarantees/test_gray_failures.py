@@ -129,11 +129,11 @@ def test_a_slow_disk_that_affected_no_sync_makes_nobody_gray(syncs: int, violate
 
 BESIDE_A_MAJORITY = {
     "a skewed clock on n1": [{"clock": ["n1"]}],
-    "a bad disk on n3": [{"disk": ["n3"]}],
+    "a faulty disk on n3": [{"disk": ["n3"]}],
     "a throttled CPU on n3": [{"cpu": ["n3"]}],
-    "a one-way cut n2 -> n1": [{"drops": {"n1": ["n2"]}}],
+    "a one-way partition n2 -> n1": [{"drops": {"n1": ["n2"]}}],
     "a partial partition n1 <-> n2": [{"drops": BETWEEN_FOLLOWERS}],
-    "a bad link at n3": [{"degraded": {"n3": ["n1", "n2"]}}],
+    "a faulty link at n3": [{"degraded": {"n3": ["n1", "n2"]}}],
 }
 
 
@@ -144,7 +144,7 @@ def test_a_majority_beside_something_gray_needs_a_leader(name: str, until: float
     verdict = builder.check(tmp_path)
     assert verdict.violated == (["gray-failures"] if until > 12 else [])
     assert verdict.valid is (until < 12)
-    assert verdict.summary.startswith(f"Invalid: No leader for 27 s beside {name}." if until > 12 else "Valid: ")
+    assert verdict.summary.startswith(f"FAILED: No leader for 27 s with {name}." if until > 12 else "PASSED: ")
     assert gray(verdict).tested
     assert verdict.account_s["faulted"] < 0.1
 
@@ -213,7 +213,7 @@ def test_a_history_from_before_these_rules_is_at_worst_inconclusive(tmp_path: Pa
     )
     verdict = builder.check(tmp_path)
     assert verdict.valid == "unknown"
-    assert "too old to say" in verdict.summary
+    assert "too old to record" in verdict.summary
 
 
 # ---- known limits ----
@@ -226,7 +226,9 @@ def test_a_violation_gives_the_line_to_add_and_that_line_covers_it(tmp_path: Pat
     deafen(builder := outage(known_limits=[DEAF_LEADER | {"port": 2888}]), "n3", port=2888)
     verdict = builder.check(tmp_path)
     assert (verdict.valid, len(verdict.known_limits)) == (True, 1)
-    assert verdict.headline.startswith("Valid, but for a known limit: no leader for 26 s beside a bad port 2888 at n3.")
+    assert verdict.headline.startswith(
+        "PASSED WITH WARNINGS: No leader for 26 s with a faulty port 2888 at n3 (a known"
+    )
     assert verdict.summary.startswith(verdict.headline)
 
 
@@ -242,14 +244,15 @@ def test_a_limit_covers_no_more_than_the_deadline_after_its_fault(end: float, va
     deafen(builder, "n3", "f2", port=2)
     verdict = builder.check(tmp_path)
     assert verdict.valid is valid
-    assert ("no known limit lists a bad port 2 " in verdict.summary) is valid
+    assert ("no known limit covers a faulty port 2 " in verdict.summary) is valid
 
 
 def test_no_limit_explains_an_outage_after_the_fault_or_a_second_leader(tmp_path: Path) -> None:
     deafen(builder := outage(known_limits=[DEAF_LEADER]), "n3", end=15.0)
     verdict = builder.check(tmp_path)
     assert verdict.violated == ["convergence"]
-    assert "Also, a known limit: no leader for 13 s" in verdict.summary
+    assert "No leader for 13 s" in verdict.summary
+    assert "(a known limit)" in verdict.summary
     deafen(builder := outage(known_limits=[DEAF_LEADER]), "n3")
     builder.lead("n1", 1, at=20.0, voters="n1 n2")
     builder.state("n1", at=20.1)

@@ -103,12 +103,12 @@ def test_stale_reads_of_a_system_that_does_not_declare_the_guarantee_are_only_re
     result = result_of(verdict)
     assert (verdict.valid, result.status, result.violations) == (True, "reported", [])
     assert result.stats["stale_by_server"] == {"n3": 2}
-    assert verdict.summary.startswith("Valid: ")
-    assert "does not claim to prevent: 2 of 3, missing writes up to 500 ms old." in verdict.summary
+    assert verdict.summary.startswith("PASSED: ")
+    assert "is not enforced): 2 of 3, missing writes up to 500 ms old." in verdict.summary
 
 
 def test_a_misspelled_guarantee_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(HistoryError, match="claimed: 'linearisable-reads' is not a promise"):
+    with pytest.raises(HistoryError, match="claimed: unknown guarantee 'linearisable-reads'"):
         check(good(claimed=["linearisable-reads"]).write(tmp_path / "history.jsonl"))
 
 
@@ -131,7 +131,7 @@ def test_a_lost_value_does_not_hide_a_stale_read_of_another(tmp_path: Path) -> N
     lose_5(builder)
     assert [impact.text for impact in builder.check(tmp_path).impact] == [
         "Lost 1 of 4 acknowledged writes.",
-        "n1 answered 1 stale read, missing a write 3.3 s old.",
+        "n1 served 1 stale read, missing a write 3.3 s old.",
     ]
 
 
@@ -167,7 +167,7 @@ def test_thousands_of_stale_reads_are_a_few_violations_that_name_the_deposed_lea
         (["n1"], None, 1000, 0.02),
     ]
     assert [fault["fault"] for fault in verdict.worst_first[0].faults] == ["f1"]
-    assert verdict.headline == "Invalid: n1 and n3 answered 4000 stale reads, missing writes up to 600 ms old."
+    assert verdict.headline == "FAILED: n1 and n3 served 4000 stale reads, missing writes up to 600 ms old."
     assert "(read mode: serializable)" in verdict.summary
 
 
@@ -178,17 +178,17 @@ def test_the_deposed_leader_is_found_in_the_group_that_clients_use(tmp_path: Pat
             op.value["group"] = "used"
     builder.read(5, "n3", at=3.2)
     assert (
-        builder.check(tmp_path).impact[0].text == "Deposed leader n3 answered 1 stale read, missing a write 190 ms old."
+        builder.check(tmp_path).impact[0].text == "Deposed leader n3 served 1 stale read, missing a write 190 ms old."
     )
 
 
 @pytest.mark.parametrize(
     ("server", "at", "phrase"),
     [
-        ("n3", 2.1, "and a cut-off leader rightly refused 1 more"),
-        ("n3", 1.9, "but no cut-off leader had to refuse one"),
-        ("n3", 3.6, "but no cut-off leader had to refuse one"),
-        ("n2", 3.2, "but no cut-off leader had to refuse one"),
+        ("n3", 2.1, "and an isolated leader correctly refused 1 more"),
+        ("n3", 1.9, "but no isolated leader had to refuse a read"),
+        ("n3", 3.6, "but no isolated leader had to refuse a read"),
+        ("n2", 3.2, "but no isolated leader had to refuse a read"),
     ],
 )
 def test_a_guarantee_that_held_says_whether_an_isolated_leader_was_asked(
@@ -197,4 +197,4 @@ def test_a_guarantee_that_held_says_whether_an_isolated_leader_was_asked(
     builder = deposed()
     builder.read(5, "n1", at=3.1, found=True)
     builder.read(1, server, at=at, type="info")
-    assert f"None of 1 read was stale (1 met a fault), {phrase}." in builder.check(tmp_path).summary
+    assert f"None of 1 read was stale (1 during or just after a fault), {phrase}." in builder.check(tmp_path).summary

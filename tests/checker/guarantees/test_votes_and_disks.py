@@ -105,7 +105,7 @@ def test_a_run_that_reports_neither_votes_nor_disks_still_passes(tmp_path: Path)
     verdict = good().check(tmp_path)
     assert verdict.valid is True
     assert [valid(verdict, guarantee) for guarantee in ("votes", "stored")] == [None, None]
-    assert "not judged" not in verdict.summary
+    assert "not checked" not in verdict.summary
 
 
 # ---- logs that may be ahead of the disk ----
@@ -166,7 +166,7 @@ def test_a_vote_for_a_candidate_shows_that_it_had_acted(vote: Vote, at: float, h
         ("agrees", True),
         ("cut off later", True),
         ("rival", False),
-        ("cut off", False),
+        ("truncated", False),
         ("down", False),
     ],
 )
@@ -179,7 +179,7 @@ def test_a_winner_shows_a_vote_only_if_it_needed_it(third: str, holds: bool, tmp
     elif third == "down":
         builder.stopped("n3", at=1)
     elif third != "silent":
-        builder.fault("f1", "partition", partition("n3", "n1 n2"), 1 if third == "cut off" else 2.05, 3)
+        builder.fault("f1", "partition", partition("n3", "n1 n2"), 1 if third == "truncated" else 2.05, 3)
     assert all_three(builder, tmp_path) == {holds}
 
 

@@ -1,7 +1,7 @@
-"""A careful replica that holds a key under an etcd lease, with nothing but the HTTP gateway.
+"""A careful replica that holds a key under an etcd lease, using only the HTTP gateway.
 
-It renews three times a lease, and turns to the next member when one does not answer.  It acts only within the time that
-etcd has promised: the TTL of the last answer, counted from when the request was sent, less a second.
+It renews three times per TTL, and tries the next member if one does not respond. It works as leader only while etcd
+guarantees the lease: for one TTL from when it sent the last successful renewal, minus one second.
 """
 
 import base64

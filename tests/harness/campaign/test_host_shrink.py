@@ -61,13 +61,13 @@ def finish(state: CampaignState, error: str = "", took_s: float = 200.0, **field
 @pytest.mark.parametrize(
     ("fields", "status", "words"),
     [
-        ({}, "shrunk", "Shrunk from 17 faults to 1. It failed again in 1 of 2 reruns. The smallest case broke"),
-        ({"whole": False}, "shrunk", "to 1 before the time ran out."),
-        ({"whole": False, "error": "n2 is gone"}, "shrunk", "to 1 before the search failed."),
-        ({"faults": 17}, "not-smaller", "Nothing smaller than 17 faults failed."),
-        ({"failing": ""}, "not-reproduced", "it did not fail again in 9 runs."),
-        ({"failing": "", "whole": False}, "out-of-time", "in 9 runs before the time ran out."),
-        ({"failing": "", "error": "n2 is gone"}, "failed", "the search failed: n2 is gone."),
+        ({}, "shrunk", "Shrunk from 17 faults to 1. It failed again in 1 of 2 reruns. The smallest case violated"),
+        ({"whole": False}, "shrunk", "to 1 before time ran out."),
+        ({"whole": False, "error": "n2 is gone"}, "shrunk", "to 1 before the shrink command failed."),
+        ({"faults": 17}, "not-smaller", "No failing case with fewer than 17 faults was found."),
+        ({"failing": ""}, "not-reproduced", "not reproduced in 9 runs."),
+        ({"failing": "", "whole": False}, "out-of-time", "in 9 runs before time ran out."),
+        ({"failing": "", "error": "n2 is gone"}, "failed", "the shrink command failed: n2 is gone."),
     ],
 )
 def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], status: str, words: str) -> None:
@@ -77,7 +77,7 @@ def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], 
     result = finish(state, **fields)
     assert (result.status, result.ok) == (status, status == "shrunk")
     assert words in result.message
-    assert result.narrative == ("Its only fault: kill." if result.ok else "")
+    assert result.narrative == ("Remaining fault: kill." if result.ok else "")
     assert result.run == ("" if "failing" in fields else "failures/g1/small/runs/x/1")
 
 

@@ -93,7 +93,7 @@ def test_what_was_not_verified_covers_nothing(tmp_path: Path) -> None:
 
 def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
     builder = HistoryBuilder(3)
-    reason = "leader (nobody leads: a random one)"
+    reason = "leader (no leader: picked a random server)"
     hit(builder, "pause", "n1", at=1.0, until=2.0, effects=[{"paused": ["n1"]}], reason=reason)
     assert read(builder, tmp_path).faults == {"pause": {"a substitute": 1}}
 
@@ -170,16 +170,16 @@ def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: P
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ('{"at":4,"what":"count","id":"h00009","runs":{}}', "no entry before it planned h00009"),
-        ('{"at":4,"what":"end","id":"h00009","code":0,"why":""}', "no entry before it planned h00009"),
-        ('{"at":4,"what":"thin","id":"h00009","bytes":1}', "no entry before it counted h00009"),
-        ('{"at":4,"what":"end","id":"h00001","why":""}', "it has no 'code'"),
+        ('{"at":4,"what":"count","id":"h00009","runs":{}}', "h00009 was never planned"),
+        ('{"at":4,"what":"end","id":"h00009","code":0,"why":""}', "h00009 was never planned"),
+        ('{"at":4,"what":"thin","id":"h00009","bytes":1}', "it removes run h00009"),
+        ('{"at":4,"what":"end","id":"h00001","why":""}', "'code' is missing"),
         ('{"at":4,"what":"count","id":"h00001","runs":{"valid":"many"}}', "one of its fields has the wrong type"),
         ('{"at":4,"what":"begin","id":["h00001"]}', "one of its fields has the wrong type"),
         ('{"at":"x","what":"over","why":""}', "one of its fields has the wrong type"),
-        ("garbage", "this line is not an entry"),
-        ("[1]", "this line is not an entry"),
-        ("\xff", "this line is not an entry"),
+        ("garbage", "not a JSON object"),
+        ("[1]", "not a JSON object"),
+        ("\xff", "not a JSON object"),
     ],
 )
 def test_a_damaged_journal_is_refused_clearly_with_the_line_and_what_to_do(
@@ -197,7 +197,7 @@ def test_a_damaged_journal_is_refused_clearly_with_the_line_and_what_to_do(
     message = str(caught.value)
     assert message.startswith(f"{tmp_path / journal.FILE}:4: ")
     assert reason in message
-    assert "Restore it from a copy, or start a new campaign" in message
+    assert "Restore it from a backup, or start a new campaign" in message
     assert not re.search(r"Error|malformed|`", message)
 
 

@@ -121,8 +121,8 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     assert first.id not in [each["id"] for each in summary["inconclusive_runs"]]
     cases = ET.parse(state.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
     assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
-    assert f"repeats {first.id}" in (state.folder / "report.html").read_text()
-    assert f"{repeat.id} repeated it, and is {word}" in markdown.markdown(read_results(state.folder))
+    assert f"rerun of {first.id}" in (state.folder / "report.html").read_text()
+    assert f"rerun as {repeat.id}: {word}" in markdown.markdown(read_results(state.folder))
 
 
 @pytest.mark.parametrize(("last", "valid"), [(GOOD, True), (HINDERED, "unknown")], ids=["passed", "unknown"])
@@ -211,4 +211,4 @@ def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
 def test_the_campaign_report_says_that_a_power_cut_kept_unsynced_data(state: CampaignState) -> None:
     finish_run(state, first_run(state), GOOD)
     finish_run(state, first_run(state), GOOD.replace('"evidence": {', '"evidence": {"n9": {"unmodeled": "io_uring"}, '))
-    assert "In 1 run, a power cut may have kept unsynced data" in read_totals(state.folder).overall.remarks
+    assert "In 1 run, unsynced data may have survived" in read_totals(state.folder).overall.remarks

@@ -34,7 +34,7 @@ def test_an_unusable_worker_is_reported_before_the_campaign_continues(
     command(capsys, "campaign", "--resume", fake_campaign(tmp_path / "night" / "one", None), "--quiet")
     (said,) = before
     assert "n2: it is gone" in said
-    assert "the campaign continues" in said
+    assert "keep retrying" in said
 
 
 def test_the_hosts_of_a_campaign_that_still_runs_are_left_alone(

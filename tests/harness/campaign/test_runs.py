@@ -74,7 +74,8 @@ def campaign_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_passes(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
     assert result["valid"] is False
-    assert result["summary"].startswith("Invalid: onethrone with the planted bug forgets-epoch failed in ")
+    assert result["summary"].startswith("FAILED: ")
+    assert " of onethrone with the planted bug forgets-epoch" in result["summary"]
     (group,) = result["groups"]
     assert group["bug"] == "forgets-epoch"
     assert group["guarantee"] == "epochs"
@@ -109,7 +110,7 @@ def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(cam
         assert int(suite.attrib["errors"]) == sum(case.find("error") is not None for case in inside)
     assert all(case.attrib["name"] and case.attrib["classname"] and float(case.attrib["time"]) >= 0 for case in cases)
     failed = [case.attrib["name"] for case in cases if case.find("failure") is not None]
-    assert failed[0] == "the campaign is valid"
+    assert failed[0] == "the campaign passed"
     assert "with the planted bug forgets-epoch" in failed[1]
     assert {name.split()[1] for name in failed[2:]} == {"planted,"}
 
@@ -233,7 +234,7 @@ def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_i
     messages = process.stdout + process.stderr
     assert "in vain" not in messages, messages
     assert "Traceback" not in messages, messages
-    for expected in ("Unknown: it stopped early: the disk has", "low 2", "freed 0"):
+    for expected in ("INCONCLUSIVE: the campaign stopped early (the disk has", "low 2", "freed 0"):
         assert expected in messages, messages
     assert set(counted_seeds(latest_campaign(tmp_path / "results")).values()) == {1}
 
@@ -247,7 +248,7 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_inconclus
     assert code == 2
     assert result["valid"] == "unknown"
     assert result["canary"]["runs"] > result["canary"]["found"] == 0
-    assert "planted by target 'plain', was not found" in result["inconclusive"][1]
+    assert "was not found in" in result["inconclusive"][1]
 
 
 def test_a_campaign_continues_in_one_controller_only_and_when_its_time_is_over_it_passes(tmp_path: Path) -> None:
@@ -290,20 +291,20 @@ def test_init_writes_a_plan_once(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert (code, f"onethrone campaign {path}\n" in words, "add --system" in words) == (0, True, True)
     code, words = told(capsys, "--init", path)
     assert code == 254
-    assert "there is a file already" in words
+    assert "already exists" in words
 
 
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (("--resume", "{tmp}"), "not a campaign's folder"),
+        (("--resume", "{tmp}"), "not a campaign folder"),
         (("--resume", "--results", "{tmp}"), "no campaign to resume"),
-        (("--init", "--resume"), "give one of them"),
+        (("--init", "--resume"), "cannot be combined"),
         (("{tmp}/nowhere.toml",), "there is no such plan"),
-        (("--for", "8x"), "give a length of time, as in 90s, 10m, 8h or 1d"),
-        (("{tmp}/nightly.toml", "--results", "{tmp}/results", "--for", ""), "--for '': give a length of time"),
-        (("--resume", "{tmp}/begun", "--for", ""), "--for '': give a length of time"),
-        (("{tmp}/nightly.toml", "--results", "{tmp}/nightly.toml/x"), "no run can be saved there"),
+        (("--for", "8x"), "expected a duration such as 90s, 10m, 8h or 1d"),
+        (("{tmp}/nightly.toml", "--results", "{tmp}/results", "--for", ""), "--for '': expected a duration"),
+        (("--resume", "{tmp}/begun", "--for", ""), "--for '': expected a duration"),
+        (("{tmp}/nightly.toml", "--results", "{tmp}/nightly.toml/x"), "cannot save runs there"),
         (("--resume", "{tmp}/changed"), "campaign.jsonl:2"),
     ],
 )
@@ -337,7 +338,7 @@ def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     (tmp_path / left).write_text("dear")
     code, stderr = told(capsys, "--resume", tmp_path, "--for", "1s")
     assert code == 254
-    assert f"{tmp_path}/campaign.jsonl: the journal is empty, but there are" in stderr
+    assert f"{tmp_path}/campaign.jsonl: the journal is empty, but" in stderr
     assert what in stderr
     assert "Restore the journal" in stderr
     assert (tmp_path / left).read_text() == "dear"

@@ -18,7 +18,7 @@ from tests.support.simulations import short_run
 GOOD, BAD = HISTORIES / "good-deadlines-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
 JUNIT, SUMMARY = Path("out/junit.xml"), Path("out/summary.md")
 FILES = ("--junit", JUNIT, "--summary", SUMMARY)
-VERDICT = "the run is valid"
+VERDICT = "the run passes"
 
 
 @pytest.fixture(autouse=True)
@@ -54,8 +54,8 @@ def test_a_passing_run_has_no_failure_and_skips_what_was_not_checked() -> None:
 def test_a_violated_guarantee_fails_with_its_explanation() -> None:
     assert onethrone("check", BAD, *FILES) == 1
     assert [name for name, tag in outcomes().items() if tag == "failure"] == [VERDICT, "unique-leader"]
-    assert f"again: onethrone check {BAD}" in ET.parse(JUNIT).findtext(".//failure", "")
-    assert "| unique-leader | **broken 1 time** |" in SUMMARY.read_text()
+    assert f"rerun: onethrone check {BAD}" in ET.parse(JUNIT).findtext(".//failure", "")
+    assert "| unique-leader | **violated 1 time** |" in SUMMARY.read_text()
     assert "### What happened" in SUMMARY.read_text()
 
 
@@ -64,7 +64,7 @@ def test_an_inconclusive_run_is_an_error() -> None:
     assert onethrone("check", "cut.jsonl", *FILES) == 2
     assert outcomes()[VERDICT] == "error"
     assert "failure" not in outcomes().values()
-    assert "### Not shown" in SUMMARY.read_text()
+    assert "### What could not be verified" in SUMMARY.read_text()
 
 
 def test_a_clean_history_does_not_pass_if_the_harness_failed() -> None:

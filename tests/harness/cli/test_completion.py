@@ -209,6 +209,7 @@ def test_help_is_whole_within_80_columns(argv: tuple[str, ...]) -> None:
     text = CliRunner().invoke(onethrone, [*argv, "--help"], prog_name="onethrone", env={"COLUMNS": "80"}).stdout
     assert all(len(line) <= 80 for line in text.splitlines()), text
     assert "RANGE" not in text
+    assert "<=x" not in text
     assert "..." not in re.sub(r"[A-Z]]?\.\.\.", "", text), "a summary is cut"
     command: Any = onethrone
     for word in argv:

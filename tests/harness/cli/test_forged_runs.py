@@ -39,7 +39,7 @@ def test_a_setting_that_is_text_is_refused_before_the_core_multiplies_it(run: Pa
         return body
 
     rewrite(run / "n1" / "journal.jsonl", 1, forge)
-    assert "journal.jsonl:1: whole, but a field" in replay_run(run, "n1").servers[0].damage
+    assert "journal.jsonl:1: the checksum is valid, but a field" in replay_run(run, "n1").servers[0].damage
 
 
 def test_a_walk_ends_with_the_line_whose_input_makes_no_sense(run: Path) -> None:
@@ -73,7 +73,7 @@ def test_an_export_prints_no_control_character(run: Path) -> None:
 
 def test_a_time_that_no_clock_shows_ends_a_journal(run: Path) -> None:
     rewrite(run / "n1" / "journal.jsonl", 2, lambda body: body | {"now": 10**400})
-    assert any("journal.jsonl:2: its time is beyond" in note for note in exchange(run).notes)
+    assert any("journal.jsonl:2: the timestamp is out of range" in note for note in exchange(run).notes)
 
 
 def test_a_sid_that_is_not_a_number_is_refused(run: Path) -> None:
@@ -89,7 +89,7 @@ def test_an_export_refuses_a_value_that_nests_hundreds_of_levels(run: Path) -> N
     history.write_text(history.read_text().replace('"seed":', f'"odd":{deep},"seed":', 1))
     error = CliRunner().invoke(report, [str(run), "--to", "edn"], standalone_mode=False).exception
     assert isinstance(error, UsageError)
-    assert "history.jsonl:1: it nests more than" in str(error)
+    assert "history.jsonl:1: the op is nested more than" in str(error)
 
 
 def test_a_walk_ends_with_a_request_that_cannot_be_forwarded(run: Path) -> None:

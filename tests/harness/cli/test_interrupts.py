@@ -71,7 +71,7 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
         assert process.stderr.readline() == "waiting\n"
         process.send_signal(signal.SIGINT)
         stdout, stderr = process.communicate(timeout=60)
-    assert stdout == "Unknown: it was interrupted.\n  Tested      0 seeds, 0 s of simulated time\n"
+    assert stdout == "INCONCLUSIVE: the simulation was interrupted.\n  Tested      0 seeds, 0 s of simulated time\n"
     assert stderr == ""
     assert process.returncode == 2
 

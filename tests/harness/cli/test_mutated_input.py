@@ -101,7 +101,7 @@ def test_a_key_with_a_choice_of_words_is_refused_with_the_choices(
 ) -> None:
     file = tmp_path / "plan.toml"
     file.write_text("[hosts]\nmake = 'lab:3'\nssh = 'telnet'\n")
-    assert "needs 'paramiko' or 'openssh'" in refused(capsys, "run", "--plan", file)
+    assert "must be 'paramiko' or 'openssh'" in refused(capsys, "run", "--plan", file)
 
 
 @pytest.mark.parametrize(
@@ -124,9 +124,7 @@ def test_options_of_any_length_are_refused_in_a_line(capsys: pytest.CaptureFixtu
 def test_an_address_that_no_resolver_takes_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], host: str
 ) -> None:
-    assert "it is not the name of a host" in refused(
-        capsys, "serve", "--results", tmp_path, "--port", 0, "--host", host
-    )
+    assert "not a valid host name" in refused(capsys, "serve", "--results", tmp_path, "--port", 0, "--host", host)
 
 
 # ---- replay ----------------------------------------------------------------------------------------------------------
@@ -194,5 +192,5 @@ def test_a_snapshot_that_is_whole_and_none_is_refused_at_the_start(tmp_path: Pat
     storage.perform(StoreSnapshot(5, stream, ()))
     storage.close()
     config = Config(1, (Member(1, "127.0.0.1", 2888, 3888),), data_dir=str(tmp_path))
-    with pytest.raises(StorageError, match="txnlog: damaged at offset 19: snapshot"):
+    with pytest.raises(StorageError, match="txnlog: corrupt at offset 19: snapshot"):
         Agent(config, Server, bug="", events=EventsFile(None), journal=None)

@@ -37,19 +37,19 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("argv", "expected"),
     [
-        (("--name", ""), "--name: it is empty"),
-        (("--results", ""), "it is empty"),
-        (("--faults", " "), "--faults: it is empty"),
+        (("--name", ""), "--name: the value is empty"),
+        (("--results", ""), "the path is empty"),
+        (("--faults", " "), "--faults: the value is empty"),
         (
             ("--time-limit", "15"),
-            "--time-limit (in a plan, [time] limit_s): 15 s is too short for a storm and two recovery phases",
+            "--time-limit (in a plan, [time] limit_s): 15 s is too short for the fault phase and both recovery phases",
         ),
         (
             ("--schedule", "{tmp}/broken.json"),
-            "broken.json: this is not JSON, so not a schedule, at line 1, column 2\n",
+            "broken.json: cannot read the schedule: invalid JSON at line 1, column 2\n",
         ),
         (("--system", "nats", "--time-limit", "30"), "30 s is too short"),
-        (("--hosts", "lab:2"), "onethrone: an election needs at least 3 participants"),
+        (("--hosts", "lab:2"), "onethrone: an election needs at least 3 voting servers"),
         (("--plan", "{tmp}/plan.toml"), "nowhere.json: No such file"),
     ],
 )
@@ -64,7 +64,7 @@ def test_what_is_known_to_be_wrong_is_refused_before_anything_is_made(
     output = capsys.readouterr().err
     assert result.value.code == 254
     assert expected in output
-    assert "is saved in" not in output
+    assert "saving this run in" not in output
     assert not (tmp_path / "results").exists()
 
 
@@ -102,7 +102,12 @@ def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path)
         runs.RunOutcome(verdict, folder, *result).summary.splitlines()[0]
         for result in (("interrupted by SIGTERM", True), ("interrupted", True), ("no host is left", False), ("", False))
     ]
-    assert output == ["Interrupted by SIGTERM.", "Interrupted.", "The harness failed: no host is left", verdict.summary]
+    assert output == [
+        "Interrupted by SIGTERM.",
+        "Interrupted.",
+        "Onethrone could not finish the run: no host is left",
+        verdict.summary,
+    ]
 
 
 def test_a_failure_names_keywords_for_python_and_leaves_a_quotation_alone(tmp_path: Path) -> None:
@@ -201,7 +206,7 @@ def test_a_schedule_on_other_hosts_keeps_the_plan_of_its_run_and_says_so(
     assert plan.system_settings.tick_ms == 321  # type: ignore[attr-defined]
     assert Path(plan.nemesis.schedule) == run / "schedule.json"
     output = capsys.readouterr().err
-    assert f"the plan is {run}/plan.toml, with the hosts a,b,c,d,e" in output
+    assert f"using the plan {run}/plan.toml with the hosts a,b,c,d,e" in output
     assert "the bug half-quorum is planted in every server" in output
 
 
@@ -210,7 +215,7 @@ def test_a_host_without_a_place_in_the_new_ensemble_is_left_out_and_that_is_said
 ) -> None:
     plan = planned("--schedule", str(folder_of(tmp_path / "run")), "--hosts", "lab:3")
     assert plan.ensemble.observers == ()
-    assert "the plan's n5 is left out: --hosts gives only 3 hosts" in capsys.readouterr().err
+    assert "the plan's n5 is omitted, because --hosts specifies only 3 hosts" in capsys.readouterr().err
 
 
 def test_the_bug_of_a_plan_can_be_left_out(
@@ -228,7 +233,7 @@ def test_a_given_schedule_of_fault_types_that_spoil_each_other_is_refused_until_
     ).save(tmp_path / "schedule.json")
     nemesis = NemesisPlan(schedule=str(tmp_path / "schedule.json"))
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=nemesis)
-    with pytest.raises(UsageError, match="power-cut and disk-full cannot be in one run"):
+    with pytest.raises(UsageError, match="power-cut and disk-full cannot be used in the same run"):
         run_schedule.load_schedule(plan)
     one = plan.replace(nemesis=NemesisPlan(schedule=nemesis.schedule, faults=("power-cut",)))
     assert run_schedule.load_schedule(one)[1] == "f2 disk-full"
@@ -236,8 +241,8 @@ def test_a_given_schedule_of_fault_types_that_spoil_each_other_is_refused_until_
 
 def test_fault_types_that_are_asked_for_and_that_a_host_cannot_do_are_refused_with_its_reason() -> None:
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=NemesisPlan(faults=("kill", "host-clock")))
-    able = {"n1": {"host-clock": ""}, "n2": {"host-clock": "chronyd would set its clock"}}
-    with pytest.raises(UsageError, match=r"^n2 cannot do host-clock: chronyd would set") as refused:
+    able = {"n1": {"host-clock": ""}, "n2": {"host-clock": "chronyd would correct the clock"}}
+    with pytest.raises(UsageError, match=r"^cannot inject host-clock on n2: chronyd would correct") as refused:
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), able, None)
     assert "n1" not in str(refused.value)
 
@@ -249,7 +254,7 @@ def test_a_run_names_the_usual_fault_types_that_its_hosts_rule_out() -> None:
     assert run_schedule.lost_on_hosts(plan, system, ensemble, capabilities) == []
     capabilities["n2"] |= {"numgen": "no numgen", "dup": "no numgen", "vdso": "not x86-64"}
     lines = run_schedule.lost_on_hosts(plan, system, ensemble, capabilities)
-    assert sorted(lines) == ["the fault clock: not x86-64", "the faults loss and duplicate: no numgen"]
+    assert sorted(lines) == ["the clock fault: not x86-64", "the loss and duplicate faults: no numgen"]
 
 
 def test_permission_to_set_clocks_is_for_the_hosts_of_its_plan_alone(
@@ -270,9 +275,9 @@ def test_fault_types_limit_a_given_schedule_too(tmp_path: Path) -> None:
     assert schedule is not None
     assert [fault.id for fault in schedule.faults] == ["f1"]
     assert left_out == "f2 pause"
-    with pytest.raises(UsageError, match="none of its faults is of the kind loss") as refused:
+    with pytest.raises(UsageError, match="the schedule has no fault of type loss") as refused:
         run_schedule.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, faults=("loss",))))
-    assert "It has: kill, pause." in str(refused.value)
+    assert "fault types are: kill, pause." in str(refused.value)
 
 
 # ---- numbers of hosts ------------------------------------------------------------------------------------------------
@@ -317,7 +322,7 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_fault_type_with_the
     with pytest.raises(UsageError) as refused:
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
     assert str(refused.value).splitlines() == [
-        "schedule: n1, n2, n3 cannot do delay (f2): no netem here; too old",
-        "schedule: n1, n2, n3 cannot do corrupt (f3): no netem here; too old",
-        "  Leave these kinds out: --faults kill",
+        "schedule: n1, n2, n3 cannot inject delay (f2): no netem here; too old",
+        "schedule: n1, n2, n3 cannot inject corrupt (f3): no netem here; too old",
+        "  To skip the unsupported fault types, use --faults kill",
     ]

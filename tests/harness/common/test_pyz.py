@@ -73,5 +73,5 @@ def test_the_server_runs_from_its_archive_on_every_python(tmp_path: Path, python
     assert result.returncode == 254
     assert (
         result.stderr
-        == f"onethrone-node: {tmp_path}/absent.cfg: No such file or directory; name a zoo.cfg that can be read\n"
+        == f"onethrone-node: {tmp_path}/absent.cfg: No such file or directory; give the path of a readable zoo.cfg\n"
     )

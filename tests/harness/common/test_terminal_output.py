@@ -54,7 +54,7 @@ def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, argv: tu
     }
     with Terminal([*ONETHRONE, *(word.format(**paths) for word in argv)], columns=2000) as terminal:
         terminal.ended()
-        own_colors = r"\x1b\[1;3[123]m(?=Valid|Invalid|Unknown)(.*?)\x1b\[0m"
+        own_colors = r"\x1b\[1;3[123]m(?=PASSED|FAILED|INCONCLUSIVE)(.*?)\x1b\[0m"
         assert not set(re.sub(own_colors, r"\1", terminal.sent)) & set("\x1b\x07\x9b\u202e"), terminal.sent
         assert "owned" in terminal.sent
 
@@ -123,4 +123,4 @@ def test_a_pipe_that_breaks_inside_the_program_is_no_reader_that_went_away(tmp_p
         capture_output=True, text=True, check=False, timeout=120,
     )  # fmt: skip
     assert done.returncode == 255
-    assert done.stderr.startswith("onethrone: a pipe to a process of ours broke")
+    assert done.stderr.startswith("onethrone: a child process died")

@@ -27,5 +27,5 @@ def test_a_user_without_a_home_directory_gets_a_remedy(monkeypatch: pytest.Monke
     for variable in ("HOME", "XDG_CACHE_HOME"):
         monkeypatch.delenv(variable, raising=False)
     monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)
-    with pytest.raises(UsageError, match="no home directory"):
+    with pytest.raises(UsageError, match="your home directory"):
         user_dirs.cache()

@@ -148,7 +148,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     run_in_this_process(monkeypatch, execute)
     results = ("--results", tmp_path / "results")
     assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 255
-    assert "continue with: onethrone bisect --resume" in capsys.readouterr().err
+    assert "to continue, run: onethrone bisect --resume" in capsys.readouterr().err
     assert onethrone("--resume", "--json", *results) == 0
     result = json.loads(capsys.readouterr().out)
     assert result["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: durability breaks up to 0.3.15"
@@ -186,24 +186,24 @@ def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_i
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        ((), "give a failed run and --versions, or --resume"),
-        (("{run}", "--versions", "0.3.11..0.3.99"), "--versions: there is no release '0.3.99' (did you mean 0.3."),
+        ((), "needs a failed run and --versions, or --resume"),
+        (("{run}", "--versions", "0.3.11..0.3.99"), "--versions: unknown release '0.3.99' (did you mean 0.3."),
         (("{run}", "--versions", "0.3.17..0.3.11"), "--versions: 0.3.17 is newer than 0.3.11"),
-        (("{run}", "--versions", "0.3.17"), "--versions: '0.3.17' is one release; give two or more"),
+        (("{run}", "--versions", "0.3.17"), "--versions: '0.3.17' selects only one release"),
         (("{run}", "--versions", "0.3.11..0.3.17", "--guarantee", "durable"), "did you mean durability?"),
-        (("{run}", "--versions", "3.4..3.9", "--system", "zookeeper"), "zookeeper has no releases to fetch"),
+        (("{run}", "--versions", "3.4..3.9", "--system", "zookeeper"), "cannot download releases of zookeeper"),
         (
             ("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--guarantee", "votes"),
             "no release '1'",
         ),
         (("{run}/nowhere", "--versions", "1,2"), "there is no such file or folder"),
         (("{run}", "--versions", "1..3", "--install", "get {{version}}"), "--install needs a list"),
-        (("{run}", "--versions", "1,1", "--install", "get {{version}}"), "is one release"),
-        (("{run}", "--versions", "1,2;id", "--install", "get {{version}}"), "'2;id' is not a version"),
+        (("{run}", "--versions", "1,1", "--install", "get {{version}}"), "only one release"),
+        (("{run}", "--versions", "1,2;id", "--install", "get {{version}}"), "'2;id' is not a valid version"),
         (("{run}", "--versions", "1,2", "--install", "get"), "--install: the command must contain {version}"),
-        (("--resume", "{run}", "--install", "get"), "--resume continues with the same --install"),
-        (("--resume", "{run}"), "there is no bisection to resume"),
-        (("--resume", "{run}", "--versions", "1,2"), "--resume continues with the same --versions: leave it out"),
+        (("--resume", "{run}", "--install", "get"), "--install cannot be changed"),
+        (("--resume", "{run}"), "cannot resume the bisection"),
+        (("--resume", "{run}", "--versions", "1,2"), "--versions cannot be changed"),
     ],
 )
 def test_wrong_input_is_refused_before_anything_is_made(
@@ -240,7 +240,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
     [
         ("echo no {version} >&2; false", "failed: no 2"),
         ("exit {version}", "`exit 2` failed: exit status 2"),
-        ("echo jar={version}", "--install jar: there is no such key"),
+        ("echo jar={version}", "--install jar: unknown key"),
         ("sleep {version}000 | cat", "did not finish within 2 s"),
     ],
 )
@@ -252,7 +252,7 @@ def test_an_install_command_that_fails_is_reported_in_one_sentence(
         onethrone(failed, "--versions", "1,2", "--install", command, "--results", failed / "results", "--quiet") == 254
     )
     line, where = capsys.readouterr().err.splitlines()
-    assert where == f"onethrone: its files so far are in {(failed / 'results/bisect/latest').resolve()}"
+    assert where == f"onethrone: partial results are in {(failed / 'results/bisect/latest').resolve()}"
     assert not (failed / "results/latest").is_symlink(), "a bisection is not a run"
     assert says in line
 
@@ -271,4 +271,4 @@ def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
         releases=releases,
     )
     assert bisection.next() is None
-    assert bisection.answer().sentence == "No change: votes holds in every release that was tried and judged"
+    assert bisection.answer().sentence.startswith("No change found: votes holds")

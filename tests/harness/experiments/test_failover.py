@@ -264,7 +264,7 @@ def test_a_measurement_that_begins_can_be_compared_already() -> None:
 
 def test_a_baseline_that_measured_nothing_is_refused() -> None:
     """No sample would be compared, so nothing could ever be worse."""
-    with pytest.raises(UsageError, match="no measured round of onethrone with kill"):
+    with pytest.raises(UsageError, match="no completed rounds for onethrone with the fault kill"):
         Baseline(measured(row([])), "b").compare(measured(row([9e9] * 10)))
 
 
@@ -314,10 +314,10 @@ def test_the_99th_percentile_is_shown_from_200_rounds_on() -> None:
 def test_the_ending_is_short_and_says_what_failed() -> None:
     rows = (row([1200.0, 1300.0, math.inf], "etcd"), row([900.0, 2500.0, 1000.0], "etcd", "pause"))
     assert report.ending(measured(*rows), Path("m")).splitlines() == [
-        "The longest median time without a leader is 1.25 s: etcd, kill.",
+        "The longest median time without a leader is 1.25 s (etcd, kill).",
         "  Medians     etcd: kill 1.25 s, pause 1.00 s",
-        "  Longest     2.50 s without a leader: etcd, pause",
-        "  Also        etcd, kill: 1 round without a leader in time",
+        "  Longest     2.50 s without a leader (etcd, pause)",
+        "  Also        etcd, kill: 1 round missed the failover deadline",
         "  Tested      6 rounds on lab:3",
         "  Report      m/report.html",
         "  Next        onethrone failover --resume m --rounds 6",
@@ -330,9 +330,9 @@ def test_table_and_page_say_what_failed() -> None:
         report.table(failover) + report.ending(failover, Path()),
         re.sub(r"<[^>]+>", " ", report.render(failover)),
     ):
-        assert "The longest median time without a leader is 1.25 s: onethrone, kill" in text
-        assert "1 round without a leader in time" in text
-        assert "leader kept in 3 rounds" in text
+        assert "The longest median time without a leader is 1.25 s (onethrone, kill)" in text
+        assert "1 round missed the failover deadline" in text
+        assert "no leader change in 3 rounds" in text
         assert "tick_ms 500" in text
 
 
@@ -342,23 +342,23 @@ def test_table_and_page_say_what_failed() -> None:
 @pytest.mark.parametrize(
     ("given", "says"),
     [
-        ("--faults kil", "--faults: there is no 'kil' (did you mean kill?)"),
-        ("--faults replace-member", "--faults: replace-follower: onethrone does not say how its members change"),
-        ("--system zookeper", "--system: there is no 'zookeper'"),
-        ("--system etcd/election=5", "--system election: there is no such key"),
-        ("--system kill/", "--system: there is no 'kill'"),
+        ("--faults kil", "--faults: unknown fault 'kil' (did you mean kill?)"),
+        ("--faults replace-member", "--faults: replace-follower: no membership commands are defined for onethrone"),
+        ("--system zookeper", "--system: unknown system 'zookeper'"),
+        ("--system etcd/election=5", "--system election: unknown key"),
+        ("--system kill/", "--system: unknown system 'kill'"),
         ("--system tick_ms=5", "as in etcd/election_ms=500"),
-        ("--system onethrone@1", "onethrone has no releases to choose from"),
+        ("--system onethrone@1", "onethrone does not support choosing a version"),
         ("--hosts lab:2", "at least 3"),
         ("--rounds 0", "--rounds"),
-        ("--baseline {tmp}/garbage", "garbage: this is not a failover.json"),
+        ("--baseline {tmp}/garbage", "garbage: this is not a valid failover.json"),
         ("--baseline {tmp}/nowhere", "nowhere: No such file"),
-        ("--baseline {tmp} --system etcd", "--baseline: it has no etcd; it has: onethrone"),
-        ("--baseline {tmp} --faults pause", "--baseline: it has no pause"),
-        ("--baseline {tmp} --hosts lab:5", "--baseline: its onethrone has 3 servers, not 5"),
+        ("--baseline {tmp} --system etcd", "--baseline: the baseline has no results for etcd"),
+        ("--baseline {tmp} --faults pause", "--baseline: the baseline has no results for the fault pause"),
+        ("--baseline {tmp} --hosts lab:5", "--baseline: the baseline measured onethrone with 3 servers, not 5"),
         ("--resume", "there is no measurement to resume"),
-        ("--resume --system etcd", "--resume continues with the same system: leave it out"),
-        ("{tmp}", "a folder is given without --resume"),
+        ("--resume --system etcd", "--system cannot be changed"),
+        ("{tmp}", "only be passed together with --resume"),
     ],
 )
 def test_wrong_input_is_refused_before_anything_is_made(
@@ -386,11 +386,11 @@ def test_a_run_that_was_killed_is_checked_and_its_violation_fails_the_measuremen
     with Series(tmp_path, "measurement", Progress(quiet=True)) as series:
         result = Measurement(series, plan, Progress(quiet=True)).result()
     assert (result.valid is False, len(result.violated)) == (violated, int(violated))
-    assert report.ending(result, Path()).startswith("Invalid: 1 run broke a promise.") == violated
+    assert report.ending(result, Path()).startswith("FAILED: 1 run violated") == violated
     assert (run / "report.html").is_file()
 
     monkeypatch.setattr(Measurement, "_take_turns", lambda *_: None)  # no run adds a round
-    with nullcontext() if violated else pytest.raises(HarnessError, match="added no round"):
+    with nullcontext() if violated else pytest.raises(HarnessError, match="no usable round"):
         assert Measurement(series, plan, Progress(quiet=True)).run().valid is False
 
 

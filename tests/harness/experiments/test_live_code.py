@@ -123,7 +123,7 @@ def test_it_runs_the_code_of_the_clone_that_it_is_in(project: Path, tmp_path: Pa
     assert "the-fix" in code_of(moved)
     (clone / "app.py").unlink()
     for folder in (clone / test, moved):
-        with pytest.raises((pytest.fail.Exception, UsageError), match=r"has no app.py|app.py cannot be read"):
+        with pytest.raises((pytest.fail.Exception, UsageError), match=r"app.py is missing|app.py cannot be read"):
             code_of(folder)
 
 
@@ -155,7 +155,7 @@ def test_the_test_in_a_pack_runs_its_copy_and_says_so(project: Path, options: An
     )
     shrink_file.save(search, Path("small"))
     fix(project)
-    with pytest.warns(UserWarning, match="runs the copy"):
+    with pytest.warns(UserWarning, match="runs a saved copy"):
         assert "the-bug" in code_of(packed_run.unpack(packed_run.pack(Path("small/runs/1/now"))) / "test")
 
 
@@ -165,7 +165,7 @@ def test_a_sender_cannot_point_a_test_at_your_files(project: Path) -> None:
         run = failed(CANDIDATE)
     fix(project)
     rerun = saved(plan_file.load(run / "plan.toml", Trust(granted=True)), Path("results/mine"))
-    with pytest.warns(UserWarning, match="runs the copy"):
+    with pytest.warns(UserWarning, match="runs a saved copy"):
         assert "the-bug" in code_of(shrunk(rerun))
 
 
@@ -176,9 +176,9 @@ def test_a_rerun_says_which_code_it_runs(project: Path, options: Any) -> None:
             return "\n".join(map(str, plan_of(more | {"schedule": run}, resources)[1]))  # type: ignore[arg-type]
 
     run = failed(options)
-    assert "runs the saved copy" in notices()
+    assert "using the saved copy" in notices()
     assert "your changes" not in notices()
     fix(project)
     assert "app.py; to test them, repeat the run" in notices()
     assert "saved copy" not in notices(**CANDIDATE)
-    assert f"runs the current {project}/app.py" in notices(guarantees=["app.py:holds"])
+    assert f"using the current version of {project}/app.py" in notices(guarantees=["app.py:holds"])

@@ -101,9 +101,9 @@ def test_no_text_of_a_run_becomes_code(tmp_path: Path) -> None:
     [
         ("good good good", ""),
         ("good unknown good unknown good", ""),
-        ("bad", "unique-leader is broken"),
-        ("good good bad", "unique-leader is broken"),
-        ("good unknown good unknown unknown", "3 runs cannot tell"),
+        ("bad", "unique-leader was violated"),
+        ("good good bad", "unique-leader was violated"),
+        ("good unknown good unknown unknown", "3 runs were inconclusive"),
     ],
 )
 def test_it_passes_only_when_enough_runs_held(

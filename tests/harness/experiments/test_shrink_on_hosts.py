@@ -111,7 +111,7 @@ def test_a_failure_that_comes_every_second_time_needs_two_tries(shrink: Callable
 
 
 def test_a_failure_that_does_not_come_again_is_no_beginning(shrink: Callable[..., ShrunkOnHosts]) -> None:
-    with pytest.raises(NotReproduced, match="did not break unique-leader again in 2 runs"):
+    with pytest.raises(NotReproduced, match=r"not reproduce the unique-leader violation with .* in 2 runs"):
         shrink(Hosts({"none of them"}))
 
 
@@ -144,7 +144,7 @@ def test_a_search_that_was_interrupted_in_its_first_run_continues(shrink: Callab
 
 def test_the_runs_of_one_system_do_not_answer_for_another(shrink: Callable[..., ShrunkOnHosts]) -> None:
     shrink(Hosts({"f2"}), runs_max=1)
-    with pytest.raises(UsageError, match="its runs tested another system"):
+    with pytest.raises(UsageError, match="tested a different system"):
         shrink(Hosts({"f2"}), system="nats")
 
 
@@ -152,11 +152,11 @@ def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHos
     (tmp_path / "small").mkdir()
     (tmp_path / "small" / "mine").touch()
     (tmp_path / "small" / "tried.jsonl").touch()  # as in the folder of a bisection
-    with pytest.raises(UsageError, match="it is not empty"):
+    with pytest.raises(UsageError, match="is not empty"):
         shrink(Hosts({"f2"}))
     (tmp_path / "small" / "mine").unlink()
     (tmp_path / "small" / "tried.jsonl").write_text("{no JSON\n")
-    with pytest.raises(UsageError, match="it is damaged"):
+    with pytest.raises(UsageError, match="is corrupt"):
         shrink(Hosts({"f2"}))
 
 
@@ -164,7 +164,7 @@ def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
     shrink: Callable[..., ShrunkOnHosts],
 ) -> None:
     hosts = Hosts({"f3"}, lambda run: run % 2 == 1)
-    with pytest.raises(NotReproduced, match="did not break unique-leader 4 times in 2 runs"):
+    with pytest.raises(NotReproduced, match=r"not reproduce the unique-leader violation 4 times .* in 2 runs"):
         shrink(hosts, tries=4, failures=4)
     assert shrink(hosts, tries=4, failures=2).faults == 1
 
@@ -296,7 +296,7 @@ def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.Cap
 
 @pytest.mark.parametrize(
     ("guarantee", "error"),
-    [("trms", "there is no promise 'trms'"), ("no-crash", "did not break no-crash"), ("terms", "aims at epochs")],
+    [("trms", "unknown guarantee 'trms'"), ("no-crash", "did not violate no-crash"), ("terms", "aims at epochs")],
 )
 def test_a_guarantee_is_known_by_the_word_of_the_report_or_refused_at_once(
     guarantee: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -69,7 +69,7 @@ def test_each_line_shows_its_meaning_and_the_values_that_it_set() -> None:
         "n2",
         "  line 2: follows n3 in epoch 7   <- follows leader=10.42.0.3:7000 epoch=7",
         "    | 10.42.0.3:7000 leads term 7",
-        "  line 3: leads epoch 8   <- leads epoch=8",
+        "  line 3: is leader in epoch 8   <- leads epoch=8",
         "    | I lead term 8",
     ]
 
@@ -143,8 +143,8 @@ def test_a_log_without_a_leader_shows_the_lines_that_look_like_an_election() -> 
 
 def test_a_saved_answer_is_parsed_as_a_whole() -> None:
     Path("status").write_text('{\n"term": 5,\n"role": "leader"\n}')
-    assert "leads epoch 5   <- leads epoch=5" in check(POLLED, options=["--poll=status"]).expect(0).stdout
-    assert "no patterns for a poll" in check(THING, options=["--poll=status"]).expect(254).stderr
+    assert "is leader in epoch 5   <- leads epoch=5" in check(POLLED, options=["--poll=status"]).expect(0).stdout
+    assert "no [poll] patterns" in check(THING, options=["--poll=status"]).expect(254).stderr
     Path("status").write_text('{"term": 5, "role": "Leader"}')
     assert '| {"term": 5, "role": "Leader"}' in check(POLLED, options=["--poll=status"]).expect(2).stdout
 
@@ -156,7 +156,7 @@ def test_a_long_answer_is_shown_by_its_fields_about_the_election() -> None:
 
 def test_what_a_server_left_on_its_disk_is_shown_and_so_is_a_pattern_that_misses_it() -> None:
     text = THING + "[stored]\ncommand = \"cat state\"\nepoch = 'term=(?P<epoch>\\d+)'\n"
-    assert "had epoch 4 on its disk" in check(text, 'onethrone> {"stored": "term=4"}').stdout
+    assert "had epoch 4 on disk" in check(text, 'onethrone> {"stored": "term=4"}').stdout
     missed = found(check(text, 'onethrone> {"stored": "Term: 4"}', options=["--json"]), "never-matched")
     assert [(finding["subject"], finding["quotes"]) for finding in missed] == [("[stored] epoch", ["Term: 4"])]
 
@@ -168,7 +168,10 @@ def test_a_server_that_never_gets_ready_is_not_blamed_on_the_patterns() -> None:
 
 def test_lines_that_count_only_once_the_server_is_ready_are_explained() -> None:
     log = 'onethrone> {"started": 7, "held": true}\nI lead term 1\nonethrone> {"ready": true}\n'
-    assert "line 3: leads epoch 1\n    | (the server is ready, so its earlier lines" in check(THING, log).stdout
+    assert (
+        "line 3: is leader in epoch 1\n    | (the server is ready, so the state from its earlier lines"
+        in check(THING, log).stdout
+    )
 
 
 @pytest.mark.parametrize(("answer", "notes"), [("null", 1), ('""', 0)])
@@ -290,7 +293,7 @@ def test_each_guarantee_is_checked_or_says_why_not() -> None:
     ops, verdict = [Op(0, 0, "controller", "info", "run", run)], Verdict(True, "", [], results, [], {}, {})
     findings = list(smoke_run.check_guarantees(ops, verdict, needs))
     assert [one.code for one in findings] == ["held", "not-enforced", "not-enforced", "could-enforce", "cannot-check"]
-    assert "needs [clients]" in findings[2].message
+    assert "needs a [clients]" in findings[2].message
     assert 'convergence = "10s"' in findings[3].remedy
 
 
@@ -314,7 +317,7 @@ def test_a_server_that_exits_ends_the_check_and_shows_its_last_lines() -> None:
     text = 'start = "test {sid} = 2 || exec sleep 600; echo unknown flag --peers; exit 2"\npatterns.leads = "I lead"\n'
     result = check(text, options=["--hosts=lab:3", "--json"]).expect(2)
     assert [finding["code"] for finding in result.json["findings"]] == ["no-start", "last-lines"]
-    assert found(result, "no-start")[0]["message"].startswith("n2 ended before there was a leader")
+    assert found(result, "no-start")[0]["message"].startswith("n2 exited before a leader was elected")
     assert found(result, "last-lines")[0]["quotes"] == ["unknown flag --peers"]
     assert Path(result.json["run"], "n3/server.log").is_file()
 
@@ -329,7 +332,7 @@ def test_the_template_is_valid_with_and_without_its_comments_and_never_overwrite
     template = path.read_text()
     keys = [line.removeprefix("# ") if line[2:3] in '["' or " = " in line else line for line in template.split("\n")]
     path.write_text("\n".join(keys))
-    assert "exists already" in onethrone("system", "init").expect(254).stderr
+    assert "already exists" in onethrone("system", "init").expect(254).stderr
     Path("build").mkdir()
     Path("build/my-server").touch()
     registry.load.cache_clear()

@@ -169,8 +169,8 @@ def test_the_tolerance_of_our_server_moves_with_its_tick(tmp_path: Path) -> None
         assert 1.5 * tick_ms < (tolerance.leader.fatal or 0) <= 2 * tick_ms * PRECISION
     [sentence] = tolerance_report.trade_offs(result)
     assert re.fullmatch(
-        r"onethrone/tick_ms=600 keeps its leader through longer pauses \(.+ against \d+ ms\), "
-        r"while onethrone/tick_ms=200 fails over sooner \(isolate: \d+ ms against 1\.\d+ s\)\.",
+        r"onethrone/tick_ms=600 keeps its leader with longer pauses \(.+ vs\. \d+ ms\), "
+        r"while onethrone/tick_ms=200 fails over faster \(isolate: \d+ ms vs\. 1\.\d+ s\)\.",
         sentence,
     )
     assert result.valid is True
@@ -202,8 +202,8 @@ def test_a_search_whose_time_is_spent_starts_no_run_until_it_gets_more(tmp_path:
     spent = msgspec.structs.replace(metrics.load(tmp_path), spent_s={"onethrone": 590.0})
     (tmp_path / metrics.FILE).write_bytes(msgspec.json.encode(spent))
     plan = load_failover_plan(tmp_path, None)
-    assert "needs more time" in report.table(measure(tmp_path, plan, interrupted_at=3))
-    assert "needs more time" not in report.table(measure(tmp_path, plan._replace(budget_s=1200.0)))
+    assert "needs a larger time budget" in report.table(measure(tmp_path, plan, interrupted_at=3))
+    assert "needs a larger time budget" not in report.table(measure(tmp_path, plan._replace(budget_s=1200.0)))
 
 
 def test_a_run_ends_when_the_time_is_up() -> None:
@@ -215,8 +215,8 @@ def test_a_run_ends_when_the_time_is_up() -> None:
 
 def test_a_fault_over_the_limits_is_not_measured_and_without_another_the_answer_is_unknown(tmp_path: Path) -> None:
     result = measure(tmp_path, planned("onethrone", "loss", 1, LAB.replace(nemesis=NemesisPlan(max_down=1))))
-    assert re.search("not measured, because .*at most 1 server may be", report.table(result))
-    assert (report.headline(result), result.valid) == ("No tolerance could be measured", "unknown")
+    assert re.search("not measured, because .*max_down is 1", report.table(result))
+    assert (report.headline(result), result.valid) == ("Fault tolerance could not be measured", "unknown")
 
 
 # ---- what people see -------------------------------------------------------------------------------------------------
@@ -240,11 +240,11 @@ def test_table_and_page_give_the_brackets_and_say_what_is_missing() -> None:
     assert ("Tolerates   onethrone: pause 1.00 s" in ending, "Not tested  onethrone, delay: " in ending) == (True, True)
     for text in (report.table(result) + ending, re.sub(r"<[^>]+>", " ", report.render(result))):
         words = " ".join(text.split())
-        assert "onethrone can lose its leader to a pause of 1.20 s" in words
+        assert "onethrone can lose its leader with a pause of 1.20 s" in words
         assert "leader changes 1.00 s (0/3) 1.20 s (3/3) 1.20 s (3/3)" in words
-        assert re.search(r"writes stop 5.00 s \(0/3\) – – \d+ no larger size is tried", words)
-        assert "leader changes 20 % (0/1) 80 % (1/1) 80 % (1/1) 2 needs more time" in words
-        assert "not measured, because the hosts did not verify the fault" in words
+        assert re.search(r"writes stop 5.00 s \(0/3\) – – \d+ reached the largest size", words)
+        assert "leader changes 20 % (0/1) 80 % (1/1) 80 % (1/1) 2 needs a larger time budget" in words
+        assert "not measured, because the hosts could not verify" in words
         assert "not measured, because the hosts were overloaded" in words
     assert result.valid == "unknown"
 
@@ -252,10 +252,10 @@ def test_table_and_page_give_the_brackets_and_say_what_is_missing() -> None:
 def test_the_sentence_claims_no_difference_that_lies_within_the_brackets() -> None:
     precise, vague = searched(turning_at(1100), system="a"), searched(turning_at(600), steps=1, system="b")
     assert tolerance_report.trade_offs(with_tolerances(precise, vague)) == [
-        "The rounds show no difference between b and a."
+        "No difference was measured between b and a."
     ]
     assert tolerance_report.trade_offs(with_tolerances(precise, searched(turning_at(600), system="b"))) == [
-        "a keeps its leader through longer pauses (1.00 s against 500 ms); the rounds show no cost of that."
+        "a keeps its leader with longer pauses (1.00 s vs. 500 ms), with no measured downside."
     ]
 
 
@@ -263,10 +263,10 @@ def test_the_sentence_claims_no_difference_that_lies_within_the_brackets() -> No
     ("given", "says"),
     [
         ("--faults delay", "Add --tolerance 10m"),
-        ("--tolerance 10m --faults kill", "--tolerance needs a fault that has a size"),
-        ("--tolerance 10m --faults pause,los", "there is no 'los' (did you mean loss?)"),
+        ("--tolerance 10m --faults kill", "--tolerance needs a fault whose severity"),
+        ("--tolerance 10m --faults pause,los", "unknown fault 'los' (did you mean loss?)"),
         ("--tolerance 5s", "from 120 s to"),
-        ("--tolerance soon", "give a length of time"),
+        ("--tolerance soon", "expected a duration"),
     ],
 )
 def test_wrong_input_is_refused_before_anything_is_made(tmp_path: Path, given: str, says: str) -> None:

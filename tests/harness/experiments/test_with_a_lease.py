@@ -149,9 +149,9 @@ def test_only_a_stall_that_matters_beside_the_lease_spoils_a_round(tmp_path: Pat
 def test_the_table_of_a_lease_has_failovers_overlaps_and_kept_leases(tmp_path: Path) -> None:
     rounds = [*taken_over(20).rounds(tmp_path), *Run().works("n2", 1).isolates("n2", 5, 6).rounds(tmp_path)]
     result = measured(metrics.row_of(rounds, system="x", title="X", settings={}, servers=4, fault="kill", lease=True))
-    assert report.ending(result, Path()).startswith("The longest median time until a takeover is 5.00 s")
+    assert report.ending(result, Path()).startswith("The longest median time until failover is 5.00 s")
     for text in (report.table(result), report.render(result)):
-        assert "overlap in 1 round; leader kept in 1 round" in text
+        assert "two leaders at once in 1 round; no leader change in 1 round" in text
         assert "without writes" not in text
 
 
@@ -208,11 +208,11 @@ def test_a_run_whose_faults_did_not_all_take_effect_does_not_acquit_a_release(tm
         ("kubernetes", {"kubernetes": "37.0.3"}, "partition", 22, "waits past its renew deadline"),
         ("kubernetes", {"kubernetes": "37.0.3"}, "partition", 12, None),
         ("kubernetes", {"kubernetes": "37.0.3"}, "partition", END_S, None),
-        ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", END_S, "A refused request"),
+        ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", END_S, "The leader keeps working"),
         ("kubernetes", {"kubernetes": "36.0.2"}, "refuse", 12, None),
         ("kubernetes", {"kubernetes": "36.0.3"}, "refuse", END_S, None),
         ("kubernetes", {"my-operator": ""}, "partition", 22, None),
-        ("kubernetes", {"kubernetes_asyncio": "37.3.0"}, "partition", 22, "kubernetes_asyncio also"),
+        ("kubernetes", {"kubernetes_asyncio": "37.3.0"}, "partition", 22, "kubernetes_asyncio waits"),
         ("etcd", {"tooz": "9.2.0"}, "partition", 22, None),
         ("zookeeper", {"kazoo": "2.11.0"}, "partition", 22, "A busy kazoo client"),
         ("zookeeper", {"kazoo": "2.11.0"}, "partition", END_S, None),
@@ -284,7 +284,7 @@ def test_limits_add_up_over_runs_and_violations_are_none(tmp_path: Path) -> None
     limited = Limited.of(paused().checked(tmp_path), "runs/1")
     total = Limited(1, 0.1, "runs/0") + limited + Limited.of(taken_over(20).checked(tmp_path), "runs/2")
     assert (total.runs, total.longest_s, total.folder) == (2, limited.longest_s, "runs/1")
-    assert "fence" in total.sentence
+    assert "fencing tokens" in total.sentence
     assert not Limited().sentence
 
 
@@ -320,7 +320,7 @@ def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates
     assert (name, run.hosts.make) == ("job.toml", "lab:3")
     assert {fault.type for fault in schedule.faults} == {"kill", "stop", "pause", "partition", "refuse"}
     assert all(fault.until and (fault.for_s or 0) > schedule.lease_time_s for fault in schedule.faults)
-    with pytest.raises(UsageError, match="--faults: from-store needs a store"):
+    with pytest.raises(UsageError, match="--faults: from-store needs a lock service"):
         measurement.check(plan._replace(faults=("from-store",)), None)
 
 
@@ -340,7 +340,7 @@ def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) 
     page, junit = ((tmp_path / name).read_text() for name in ("report.html", "junit.xml"))
     results = read_results(tmp_path)
     for text in (page, markdown(results), terminal.result(results, verbose=True)):
-        assert "two candidates acted at once for up to 2.5 s" in text
+        assert "two candidates worked as leader at once for up to 2.5 s" in text
         assert "Lost writes" not in text
     assert "<system-out>In 1 run, two candidates" in junit
     assert "<failure" not in junit

@@ -83,9 +83,9 @@ def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> N
 
 def test_hosts_that_share_this_machines_clock_show_it_themselves(reports: dict[str, HostReport]) -> None:
     facts = reports[FINE].facts
-    assert "namespace of its own" in facts["own_clock"]
-    assert "this machine's" in clock_permission.obstacle(facts)
-    assert "namespace of its own" in clock_permission.obstacle({**facts, "boot_id": "another"})
+    assert "shares its clock" in facts["own_clock"]
+    assert "shares its clock" in clock_permission.obstacle(facts)
+    assert "shares its clock" in clock_permission.obstacle({**facts, "boot_id": "another"})
 
 
 def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: dict[str, HostReport]) -> None:
@@ -108,7 +108,9 @@ def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_re
 
     def remedy(report: HostReport, capability: str) -> str:
         return "".join(
-            str(finding.remedy) for finding in report.findings if finding.what.startswith(f"no {capability} ")
+            str(finding.remedy)
+            for finding in report.findings
+            if finding.what.startswith(f"{capability} is not available")
         )
 
     assert "--cap-add SYS_ADMIN" in remedy(first, "mount")
@@ -145,24 +147,24 @@ def test_a_kernel_without_one_feature_of_nftables_loses_only_the_faults_that_nee
     for report, (feature, fault_types) in zip(spoiled, needing.items(), strict=True):
         reasons = {fault_type.name: why for fault_type in possible if (why := fault_type.why_not(report.capabilities))}
         assert reasons.keys() == fault_types
-        assert all(f"nftables lacks {feature}" in why for why in reasons.values())
+        assert all(f"nftables does not support {feature}" in why for why in reasons.values())
         assert f"modprobe nft_{feature}" in render([report])
 
 
 def test_a_host_without_python_is_unusable(reports: dict[str, HostReport]) -> None:
     assert not reports[NO_PYTHON].usable
-    assert "no python3" in whats(reports[NO_PYTHON], "unusable")
+    assert "python3 is missing" in whats(reports[NO_PYTHON], "unusable")
 
 
 def test_few_sessions_and_a_small_disk_are_seen(reports: dict[str, HostReport]) -> None:
     lacking = whats(reports[STUNTED], "lacking")
     assert "only 3 sessions" in lacking
-    assert "105 MB of disk are free at /var/lib/onethrone" in lacking
+    assert "105 MB of disk space is free in /var/lib/onethrone" in lacking
 
 
 def test_a_user_who_cannot_become_root_is_unusable(reports: dict[str, HostReport]) -> None:
     assert not reports[NO_SUDO].usable
-    assert "neither root nor sudo" in whats(reports[NO_SUDO], "unusable")
+    assert "no passwordless sudo" in whats(reports[NO_SUDO], "unusable")
 
 
 def test_sudo_without_a_password_will_do(reports: dict[str, HostReport]) -> None:
@@ -203,7 +205,8 @@ def test_the_text_names_every_host_with_its_remedies(reports: dict[str, HostRepo
 def test_what_is_fine_shows_only_on_request_and_hosts_that_are_alike_share_their_lines() -> None:
     reports = [HostReport(name, [HostFinding("fine", "root")]) for name in ("n1", "n2")]
     reports.append(HostReport("n3", [HostFinding("fine", "root"), HostFinding("lacking", "no tc", "Install it.")]))
-    assert render(reports) == "n1 and n2: fine\nn3: usable, lacks 1\n  lacking   no tc\n            Install it."
+    expected = "n1 and n2: fine\nn3: usable, with 1 limitation\n  limited   no tc\n            Install it."
+    assert render(reports) == expected
     assert render(reports, verbose=True).count("  fine      root") == 2
 
 

@@ -80,6 +80,6 @@ def test_a_host_can_write_nowhere_else(tmp_path: Path) -> None:
     ids=["nothing", "no archive", "too large", "cut"],
 )
 def test_what_is_no_whole_archive_leaves_nothing(sent: bytes, tmp_path: Path) -> None:
-    with pytest.raises(HostError, match="cannot be kept"):
+    with pytest.raises(HostError, match="cannot save a copy"):
         data_folder.fetch(ThisHost(sent), "/data", tmp_path / "here", 30)
     assert not (tmp_path / "here").exists()

@@ -54,7 +54,7 @@ def cleaned(lab: Lab, *argv: str, code: int = 0) -> Any:
 
 def test_hosts_that_onethrone_made_need_no_consent(lab: Lab) -> None:
     consent.check(HostsPlan(names=("n1",), ssh_config=str(lab.ssh_config)))
-    with pytest.raises(UsageError, match="would hit n2, which"):
+    with pytest.raises(UsageError, match="inject faults on n2, which"):
         consent.check(HostsPlan(names=("n1", "n2"), allowed=("n1",), ssh_config=str(lab.ssh_config)))
 
 

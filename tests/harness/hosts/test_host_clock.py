@@ -154,7 +154,7 @@ def test_facts_that_contradict_each_other_are_dropped() -> None:
     clock = HostClock()
     clock.exchange(0, 0, 0, 2 * MS)
     clock.add_message(40 * S, 10 * S)
-    with pytest.raises(TimeUnknown, match="before anything was received"):
+    with pytest.raises(TimeUnknown, match="before the host has sent anything"):
         clock.to_controller_time(5 * S)
     clock.exchange(10_100 * MS, 40_101 * MS, 40_101 * MS, 10_102 * MS)
     with pytest.raises(TimeUnknown, match=r"35\.101 s before"):
@@ -174,7 +174,7 @@ def test_a_clock_that_leapt_is_mapped_by_what_is_known_since(leap: int) -> None:
 
 def test_no_time_is_guessed() -> None:
     clock = HostClock()
-    with pytest.raises(HarnessError, match="before anything was received"):
+    with pytest.raises(HarnessError, match="before the host has sent anything"):
         clock.to_controller_time(5)
     clock.exchange(0, 10 * S, 10 * S, 2 * MS)
     for absurd in (0, 9 * S, 11 * S, -(10**30), 10**30):

@@ -52,7 +52,7 @@ def test_lines_that_come_again_are_not_taken() -> None:
 def test_where_lines_are_missing_a_new_channel_is_made_and_they_come_again() -> None:
     client, lines, _ = injector()
     receive(client, stream="s", offset=0, next=4, lines=["a", "b"])
-    with pytest.raises(HostError, match="s leaps from 4 to 8"):  # which ends the channel, as any error of it
+    with pytest.raises(HostError, match="gap from byte 4 to byte 8"):  # which ends the channel, as any error of it
         receive(client, stream="s", offset=8, next=10, lines=["d"])
     assert client._streams["s"] == ("/x", 4)
     assert lines == ["a", "b"]

@@ -17,5 +17,5 @@ def test_a_config_that_vanished_is_a_problem_of_its_hosts_and_ends_no_run(tmp_pa
     addresses = {"n1": ("127.0.0.2",), "n2": ("127.0.0.3",)}
     result = reachability.recheck(remotes, addresses, [ServerPort(3888)], dict.fromkeys(remotes, ""))
     assert [problem.what for problem in result.problems] == [
-        f"{name} could not be tried: {missing_config}: there is no such file" for name in remotes
+        f"could not test the network of {name}: {missing_config}: no such file" for name in remotes
     ]

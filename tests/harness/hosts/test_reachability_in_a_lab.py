@@ -115,7 +115,7 @@ def refused(config: Path, tmp_path: Path, *plan: str) -> list[str]:
         assert f"  unusable  {problem}\n" in checked.stdout or f"{host}: unusable" in checked.stdout
         assert message in checked.stdout
     for remedy in (line.strip() for line in lines if line.startswith("  ")):
-        assert remedy in checked.stdout or "shows everything" in remedy
+        assert remedy in checked.stdout or "for the full results" in remedy
     return problems
 
 
@@ -158,8 +158,8 @@ def test_a_port_that_is_taken_is_named_also_where_only_the_host_itself_uses_it(l
         on_host(lab, host, f'nohup python3 -c "{listen.format(address, port)}" >/dev/null 2>&1 &')
         on_host(lab, host, f"until ss -ltn | grep -q {address}:{port}; do sleep 0.05; done")
     assert refusal(plan_of(lab.ssh_config)) == [
-        "port 2181 of n3 is in use",
-        "port 3888 of n2 is in use at 10.42.0.2",
+        "port 2181 on n3 is in use",
+        "port 3888 on n2 is in use at 10.42.0.2",
     ]
 
 
@@ -169,13 +169,13 @@ def test_a_host_whose_disk_is_full_is_refused(lab: Lab, tmp_path: Path) -> None:
         "n2",
         "mount -t tmpfs -o size=10M none /var/lib/onethrone; head -c 20M /dev/zero > /var/lib/onethrone/x || :",
     )
-    assert refused(lab.ssh_config, tmp_path) == ["n2: 0 MB of disk are free at /var/lib/onethrone"]
+    assert refused(lab.ssh_config, tmp_path) == ["n2: only 0 MB of disk space is free in /var/lib/onethrone"]
 
 
 def test_a_host_that_cannot_say_its_addresses_is_one_line(lab: Lab) -> None:
     on_host(lab, "n2", "mount --bind /bin/false $(readlink -f $(command -v ip))")
     assert refusal(plan_of(lab.ssh_config)) == [
-        "n2 could not be tried: `ip -json address show up` did not list its addresses"
+        "could not test the network of n2: `ip -json address show up` did not list the host's addresses"
     ]
 
 
@@ -211,8 +211,8 @@ def test_hosts_are_said_to_reach_each_other_only_where_there_are_two() -> None:
     one: dict[str, tuple[str, ...]] = {"n1": ("10.0.0.1",)}
     two = one | {"n2": ("10.0.0.2",)}
     assert Reachability(two).render().endswith("fine (n1 at 10.0.0.1, n2 at 10.0.0.2)")
-    assert Reachability(one).render() == "between the hosts: not checked\n  n1 at 10.0.0.1 is the only usable host"
-    assert Reachability({}).render() == "between the hosts: not checked\n  no host is usable"
+    assert Reachability(one).render().endswith("not checked\n  n1 at 10.0.0.1 is the only usable host")
+    assert Reachability({}).render().endswith("not checked\n  no host is usable")
 
 
 def test_an_address_that_every_host_has_is_nobodys_and_one_that_peers_reach_is_found(vagrant: Path) -> None:
@@ -248,17 +248,17 @@ def test_addresses_that_hosts_do_not_have_or_share_are_refused_by_name(vagrant: 
         f"n3 has no address in the network 10.7.0.0/16; {of_n3}",
     ]
     assert refusal(plan_of(vagrant, addresses={"n1": "10.99.0.9", "n2": "10.0.2.15"})) == [
-        f"n1 does not have the address 10.99.0.9, which the plan gives it; {has}",
-        "n2 has no address of its own: 10.0.2.15 is also that of n1 and n3",
+        f"n1 does not have the address 10.99.0.9 that the plan specifies; {has}",
+        "n2 has no unique address: 10.0.2.15 is also used by n1 and n3",
     ]
 
 
 def test_hosts_that_have_one_address_together_are_refused_by_name(lab: Lab, vagrant: Path) -> None:
     everywhere(lab, "ip addr flush dev eth0; ip addr add 10.0.2.15/24 dev eth0")
     assert refusal(plan_of(vagrant)) == [
-        "n1 has no address of its own: 10.0.2.15 is also that of n2 and n3",
-        "n2 has no address of its own: 10.0.2.15 is also that of n1 and n3",
-        "n3 has no address of its own: 10.0.2.15 is also that of n1 and n2",
+        "n1 has no unique address: 10.0.2.15 is also used by n2 and n3",
+        "n2 has no unique address: 10.0.2.15 is also used by n1 and n3",
+        "n3 has no unique address: 10.0.2.15 is also used by n1 and n2",
     ]
 
 

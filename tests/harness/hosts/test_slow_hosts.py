@@ -74,4 +74,4 @@ def test_a_transfer_is_tried_again_while_its_host_takes_no_connection(tmp_path: 
 def test_an_error_without_words_gets_some() -> None:
     with pytest.raises(TimeoutError) as raised:
         Future().result(0)
-    assert describe_unexpected(raised.value) == "TimeoutError: a deadline passed (in Future.result)"
+    assert describe_unexpected(raised.value) == "TimeoutError: timed out (in Future.result)"

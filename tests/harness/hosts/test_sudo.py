@@ -77,7 +77,7 @@ def test_a_user_with_sudo_can_upload_programs_for_an_unprivileged_user(
 def test_hosts_where_the_check_says_fine_to_a_user_with_sudo_can_be_used(lab: Lab) -> None:
     for report in check_hosts(HOSTS, lab.ssh_config):
         assert report.usable, report.findings
-        assert "sudo without a password" in [finding.what for finding in report.findings]
+        assert "passwordless sudo" in [finding.what for finding in report.findings]
         assert left_on(lab, report.host) == {}
 
 
@@ -139,12 +139,12 @@ def test_a_command_of_roots_ends_at_its_deadline_though_the_user_may_not_end_it(
 REFUSALS = {
     "it asks for a password": (f"{USER} ALL=(ALL) ALL", "true", 'sudo says "sudo: a password is required"', "NOPASSWD"),
     "it wants a terminal": (f"Defaults requiretty\n{RULE}", "true", "you must have a tty to run sudo", "!requiretty"),
-    "there is none": (RULE, sudoers.WITHOUT_SUDO, "there is no sudo", "apt-get install sudo"),
+    "there is none": (RULE, sudoers.WITHOUT_SUDO, "sudo is not installed", "apt-get install sudo"),
     "the user is not in sudoers": ("", "true", 'sudo says "sudo: a password is required"', "NOPASSWD"),
     "it allows one command": (f"{USER} ALL=(ALL) NOPASSWD: /bin/true", "true", "a password is required", "NOPASSWD"),
-    "it makes somebody else": (f"Defaults runas_default={USER}\n{RULE}", "true", "the user 4343, not root", "root"),
+    "it makes somebody else": (f"Defaults runas_default={USER}\n{RULE}", "true", "user 4343 instead of root", "root"),
     "its rules are broken": (f"{RULE} nonsense", "true", "syntax error", "sudoers"),
-    "a folder is closed": (RULE, "chmod 700 /var/lib/onethrone", "a folder above it is closed", "chmod a+x"),
+    "a folder is closed": (RULE, "chmod 700 /var/lib/onethrone", "may not enter a parent directory", "chmod a+x"),
     "its login runs nothing": (RULE, sudoers.WITHOUT_LOGIN, "the login shell did not run the command", ""),
     "nothing may start others": (f"Defaults noexec\n{RULE}", "true", "Permission denied", ""),
 }

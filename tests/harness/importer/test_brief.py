@@ -68,12 +68,12 @@ def test_many_gaps_take_few_lines_and_keep_each_cause(tmp_path: Path) -> None:
             f"{minute + 4:02}:59 failed to renew lease ns/x: timed out",
         ]
     text = imported(tmp_path, a=log("klog", *lines)).text
-    assert (len(text.splitlines()) <= 10, "denied it access" in text, "did not answer in time" in text) == (True,) * 3
+    assert (len(text.splitlines()) <= 10, "denied a access" in text, "service timed out" in text) == (True,) * 3
 
 
-def test_a_file_that_was_not_read_is_the_mauncertain(tmp_path: Path) -> None:
+def test_a_file_that_was_not_read_is_the_main_caveat(tmp_path: Path) -> None:
     text = imported(tmp_path, a=log("klog", "00:00 successfully acquired lease ns/x"), notes="call Sam\n").text
-    assert "notes.log" in text.partition("  Unknown  ")[2].splitlines()[0]
+    assert "notes.log" in text.partition("  Note  ")[2].splitlines()[0]
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_an_address_that_never_answered_never_led(tmp_path: Path, lines: list[st
     first, second = "00:00 +monitor master m 192.0.2.1 6379 quorum 1", "00:50 +monitor master m 192.0.2.2 6379 quorum 1"
     result = imported(tmp_path, a=log("sentinel", first, *lines, second))
     assert (("192.0.2.1:6379", None) in result.leaders, bool(result.incident.gaps)) == (has_led, has_led)
-    assert has_led or (result.faults, "192.0.2.1:6379 never answered" in result.text) == ([], True)
+    assert has_led or (result.faults, "192.0.2.1:6379 never responded" in result.text) == ([], True)
 
 
 def test_a_primary_that_was_watched_for_long_has_answered(tmp_path: Path) -> None:

@@ -149,7 +149,7 @@ def test_a_stall_is_told_with_its_length_and_the_answer_of_the_store(tmp_path: P
     if "asctime" in layout:
         lines = [line if line == KEY_NOT_FOUND else line[:6] + json.dumps(line.split(": ", 1)[1]) for line in lines]
     text = imported(tmp_path, a=log(layout, *lines)).text
-    assert " logged nothing for 42.00 s, and its lock expired. Its store still answered." in text
+    assert " logged nothing for 42.00 s, and its lock expired. The lock service was still responding." in text
     assert KEY_NOT_FOUND in text
 
 
@@ -169,7 +169,7 @@ def test_a_single_failed_renewal_shows_a_primary_and_no_cause(tmp_path: Path) ->
 def test_a_lost_dcs_is_named_although_failsafe_mode_kept_the_primary(tmp_path: Path) -> None:
     lines = "00:40 ERROR: Error communicating with DCS", "00:40 INFO: continue to run as a leader because failsafe mode"
     result = imported(tmp_path, a=log(PATRONI, *HEARTBEATS, *lines))
-    assert (result.causes, "a cannot reach a server of its store" in result.text) == ([], True)
+    assert (result.causes, "a cannot reach one of the lock service's servers" in result.text) == ([], True)
 
 
 def test_a_long_loop_wait_is_no_silence(tmp_path: Path) -> None:
@@ -235,8 +235,8 @@ def test_a_request_for_a_failover_during_an_outage_is_not_its_cause(tmp_path: Pa
 )
 def test_a_controller_that_wins_no_election_has_no_leader(tmp_path: Path, message: str, is_pre_vote: bool) -> None:
     text = imported(tmp_path, a=log(KAFKA, f"00:01 {message}", f"00:03 {message}")).text
-    assert text.startswith("server-7 had no leader from 08:00:01 until the logs end")
-    assert ("server-7 wins no pre-vote" in text) == is_pre_vote
+    assert text.startswith("server-7 had no leader from 08:00:01 until the end of the logs")
+    assert ("server-7 fails to win a pre-vote" in text) == is_pre_vote
 
 
 KAFKA_FOLLOWS = "00:00 Completed transition to FollowerState(epoch=4, leader=2, voters=[]) from Unattached(epoch=4)"

@@ -173,7 +173,11 @@ def test_groups_that_elect_a_leader_have_not_kept_it(tmp_path: Path) -> None:
     incident, _ = incident_of(
         tmp_path, *(f"[INF] JetStream cluster new stream leader for 'A > {name}'" for name in "st")
     )
-    assert Wording(incident, RAFT, WallClock(0, "", False), []).headline().startswith("Each of 2 groups got a leader")
+    assert (
+        Wording(incident, RAFT, WallClock(0, "", False), [])
+        .headline()
+        .startswith("Each of the 2 groups elected a leader")
+    )
 
 
 @pytest.mark.parametrize(

@@ -51,37 +51,45 @@ ETCD_TIMES_OUT = etcd("a", "0 starts 6").replace('server", ', 'server", "electio
 CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     "deposed": (
         sample("vault-deposed"),
-        "safe-a lost the lead at 14:20:19; it was elected again after 8.20 s",
+        "safe-a lost leadership at 14:20:19; it was reelected after 8.20 s",
         [(8.2, 8.2)],
     ),
     "deposed, cut": (sample("vault-deposed", lines=slice(2, None)), "after 8.20 s", [(8.2, 8.2)]),
     "deposed, cut more": (sample("vault-deposed", lines=slice(3, None)), "after at least 8.20 s", [(8.2, None)]),
-    "deposed, no end": (sample("vault-deposed", lines=slice(8)), "safe-a stopped leading at 14:20:19", [(0, None)]),
-    "died": (sample("consul-leader-died"), "leading at 08:10:00; elm led by 08:52:42, after an unknown", [(0, 2562)]),
+    "deposed, no end": (
+        sample("vault-deposed", lines=slice(8)),
+        "safe-a stopped being leader at 14:20:19",
+        [(0, None)],
+    ),
+    "died": (
+        sample("consul-leader-died"),
+        "as leader at 08:10:00; elm had taken over by 08:52:42, after an unknown",
+        [(0, 2562)],
+    ),
     "died, banner": (
         sample("consul-leader-died").replace("2031-05-13T08:52:41.700Z", BANNER),
         "at 08:10:00",
         [(0, 2562)],
     ),
-    "died, cut": (sample("consul-leader-died", lines=slice(11)), "stopped leading at 08:10:00", [(0, None)]),
+    "died, cut": (sample("consul-leader-died", lines=slice(11)), "stopped being leader at 08:10:00", [(0, None)]),
     "out of touch": (etcd("a", "0 follows c 7; 60 votes b 8; 90 follows b 9"), "an unknown time", [(0, 90)]),
     "unknown wording, last": (
         sample("nats-no-meta-leader", lines=slice(2)) + "[31] 2031/05/14 09:30:00.000000 [WRN] We have no leader\n",
-        "last seen leading at 09:00:01; the logs do not show who led after that",
+        "last seen as leader at 09:00:01; the logs do not show who was leader after that",
         [],
     ),
     "follows nobody": (
         raft(f"00:00 {FOLLOWS}", f"00:08 {TIMEOUT}", "00:09 election won: term=9"),
-        "after at least 9.00 s without one",
+        "after at least 9.00 s without a leader",
         [(9, None)],
     ),
     "wins again": (
         sample("patroni", lines=slice(1, 3)) + "2031-03-04 10:40:00,000 INFO: acquired session lock as a leader\n",
-        "last seen leading at 10:20:40",
+        "last seen as primary at 10:20:40",
         [(0, 1160)],
     ),
     "resigned": (sample("zk-zxid-rollover"), "took over after at most 2.68 s", [(0, 2.7)]),
-    "health check": (sample("nats-no-meta-leader"), "no leader from 09:30:00 until the logs end", [(9.4, None)]),
+    "health check": (sample("nats-no-meta-leader"), "no leader from 09:30:00 until the end of the logs", [(9.4, None)]),
     "refused, cut": (sample("nats-no-meta-leader", lines=slice(7)), "no leader from 09:30:00", [(1, None)]),
     "gives up late": (
         sample("nats-no-meta-leader", lines=slice(7))
@@ -89,7 +97,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         "Connections to bus-1 were closed",
         [(12, None)],
     ),
-    "contact": (sample("patroni-2.1-replica"), "pg-a was last seen leading at 22:01:30", [(0, 3.6)]),
+    "contact": (sample("patroni-2.1-replica"), "pg-a was last seen as primary at 22:01:30", [(0, 3.6)]),
     "remembered": (sample("kafka4-pre-vote"), "at 10:20:00; server-0 took over after at least 9.01 s", [(9, 9.3)]),
     "grep, two elections": (
         sample("zk-control", "LOOKING$|LEADING$|quorum of"),
@@ -108,7 +116,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     ),
     "unlogged leader": (
         raft(f"00:00 {TIMEOUT}b:8201", f"00:01 {FOLLOWS}", f"00:20 {TIMEOUT}c:8201", "00:22 election won: term=9"),
-        "c lost the lead at 14:00:20",
+        "c lost leadership at 14:00:20",
         [(0, None), (2, None)],
     ),
     "ZooKeeper's timeout": (ZK_TIMES_OUT, "at least 7.80 s (at most 11.30 s)", [(7.8, 11.3)]),
@@ -121,7 +129,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
             "2031-05-18 22:00:00,310",
             "2031-05-18 22:00:00,300 INFO: Lock owner: None; I am pg-b\n2031-05-18 22:00:00,310",
         ),
-        "we do not understand 10 lines about a",
+        "could not interpret 10 lines about the",
         [(0, None)],
     ),
 }
@@ -142,7 +150,7 @@ def test_a_leader_whose_witnesses_have_no_more_log_does_not_lead_on(tmp_path: Pa
 def test_a_follower_whose_log_begins_with_its_timeout_has_seen_the_loss(tmp_path: Path) -> None:
     follower = raft(f"30:00 {TIMEOUT}a:8201", "30:02 election won: term=9")
     text, _ = summary_of(tmp_path, raft(f"00:00 {FOLLOWS}", "00:01 election won: term=8"), follower)
-    assert "lost the lead at 14:30:00; n1 took over after at least 2.00 s" in text
+    assert "lost leadership at 14:30:00; n1 took over after at least 2.00 s" in text
 
 
 def test_a_short_lower_bound_never_stands_alone_in_the_headline(tmp_path: Path) -> None:
@@ -156,7 +164,7 @@ def test_a_short_lower_bound_never_stands_alone_in_the_headline(tmp_path: Path) 
 def test_one_log_does_not_prove_who_leads_at_its_end(tmp_path: Path, servers: int) -> None:
     logs = [zookeeper(1, "0 leads 3"), zookeeper(2, "0 follows 1 3"), zookeeper(3, "0 follows 1 3")]
     text, _ = summary_of(tmp_path, *logs[:servers])
-    assert ("the last seconds are uncertain" in text) == (servers == 1)
+    assert ("the last few seconds are uncertain" in text) == (servers == 1)
 
 
 @pytest.mark.parametrize(("back_at", "least_s"), [("00:13", 3.0), ("00:50", 0)])

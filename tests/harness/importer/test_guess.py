@@ -79,8 +79,8 @@ def test_a_lost_leader_becomes_one_fault_on_the_leader(
     (fault,) = guessed(tmp_path, f"{LED_BY_1}; {ELECTS_2}; {events}")
     assert (fault["type"], fault["targets"], fault["until"]) == (fault_type, "leader", "converged")
     comments = (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
-    assert comments.startswith("# A GUESS")
-    assert f"cannot tell this fault from {alternative}" in comments if alternative else "cannot tell" not in comments
+    assert comments.startswith("# This schedule is a guess")
+    assert f"look the same with a {alternative}" in comments if alternative else "look the same" not in comments
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_the_same_follower_is_hit_again_and_a_long_incident_is_cut(tmp_path: Pat
     faults = guessed(tmp_path, f"{LED_BY_1}; {restarts}")
     assert [fault["targets"] for fault in faults[:2]] == ["follower", "follower preferring @f1"]
     assert len(faults) == guess.FAULTS_MAX
-    assert "leaves out 7 others" in (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
+    assert "omits 7 other faults" in (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
 
 
 @pytest.mark.parametrize(("logged", "planned"), [("3.4.16", "3.4.16"), ("3.3.11", ""), ("", "")])

@@ -127,7 +127,7 @@ def test_sentinel_s_explanation_is_about_the_primary(tmp_path: Path) -> None:
     result = import_paths(tmp_path, TESTS / "logs" / "sentinel-failover.log")
     (gap,) = of_history(result.folder).gaps
     assert (gap.at_least_ns, gap.at_most_ns, gap.failed_elections) == (61_500_000_000, None, 1)
-    assert render(result.folder, result.verdict).startswith("192.0.2.21:6379 lost the lead at 03:44:10; 192.0.2.23")
+    assert render(result.folder, result.verdict).startswith("192.0.2.21:6379 lost leadership at 03:44:10; 192.0.2.23")
     assert result.leaders == [("sentinel-failover", 5)]
 
 

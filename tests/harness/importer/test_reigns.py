@@ -34,14 +34,14 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
         ETCD,
         f"05:00 mvcc: compacted\n50:00 etcdmain: etcd Version: 3.3.9\n"
         f"50:00 raft: {A} became follower at term 7\n{FOLLOWS}",
-        f"last seen leading at 10:05:00; {B} led by 10:50:01, after an unknown time",
+        f"last seen as leader at 10:05:00; {B} had taken over by 10:50:01, after an unknown time",
         ["kill"],
     ),
     "etcd dies, no banner": (
         ETCD,
         f"05:00 mvcc: compacted\n50:00 {RESTART}\n50:00 raft: {A} became follower at term 7\n"
         f"50:02 raft: {A} became candidate at term 8\n50:02 raft: {A} became leader at term 8",
-        "last seen leading at 10:05:00; .* after an unknown time",
+        "last seen as leader at 10:05:00; .* after an unknown time",
         ["kill"],
     ),
     "etcd hands over as it stops": (
@@ -53,25 +53,25 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
     "etcd is removed": (
         ETCD,
         f"05:00 etcdserver: removed member {A} from cluster cc",
-        "stopped leading at 10:05:00",
+        "stopped being leader at 10:05:00",
         ["remove-member"],
     ),
     "ZooKeeper exits": (
         ZOOKEEPER,
         "05:00 Severe unrecoverable error, from thread : SyncThread:1",
-        "stopped leading at 10:05:00",
+        "stopped being leader at 10:05:00",
         ["kill"],
     ),
     "Patroni dies": (
         PATRONI,
         "50:00 Postgresql is not running.\n50:00 Lock owner: b; I am a\n50:01 doing crash recovery",
-        "a was last seen leading at 10:00:00; b led by 10:50:00, after an unknown time",
+        "a was last seen as primary at 10:00:00; b had taken over by 10:50:00, after an unknown time",
         ["kill"],
     ),
     "MongoDB dies": (
         MONGODB,
         "05:00 connection accepted\n50:00 MongoDB starting : pid=1\n50:03 Member b:27017 is now in state PRIMARY",
-        "last seen leading at 10:05:00",
+        "last seen as primary at 10:05:00",
         ["kill"],
     ),
     "MongoDB waits for a majority": (
@@ -79,22 +79,27 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
         "05:00 can't see a majority of the set, relinquishing primary\n05:00 transition to SECONDARY from PRIMARY\n"
         "05:11 Not starting an election, since we are not electable due to: I cannot see a majority\n"
         "05:40 election succeeded, assuming primary role in term 8",
-        "elected again after at least 40.00 s",
+        "reelected after at least 40.00 s",
         ["partition"],
     ),
     "NATS turns JetStream off": (
         NATS,
         "05:00 Critical write error: no space left on device\n05:00 Initiating JetStream Shutdown...",
-        "stopped leading at 10:05:00",
+        "stopped being leader at 10:05:00",
         ["disk-full"],
     ),
     "Vault is asked to step down": (
         VAULT,
         "05:00 core: stepping down from active operation to standby\n05:01 storage.raft: entering follower state",
-        "stopped leading at 10:05:01",
+        "stopped being leader at 10:05:01",
         ["step-down"],
     ),
-    "Consul misses its leader": (CONSUL_FOLLOWER, f"05:00 {NO_LEADER}", "no leader from 10:05:00|stopped leading", []),
+    "Consul misses its leader": (
+        CONSUL_FOLLOWER,
+        f"05:00 {NO_LEADER}",
+        "no leader from 10:05:00|stopped being leader",
+        [],
+    ),
     "an old request fails": (CONSUL_FOLLOWER, f"00:05 {NO_LEADER}", "oak is the only leader", []),
     "a service's disk is full": (
         CONSUL,

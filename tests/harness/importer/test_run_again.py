@@ -125,11 +125,11 @@ def test_the_test_of_the_walk_through_passes_only_with_the_fix(pre_vote: bool, t
 @pytest.mark.parametrize(
     ("name", "system", "code", "got"),
     [
-        ("dns-missing-names", "etcd", "left-out", '"no such name"'),
+        ("dns-missing-names", "etcd", "left-out", "NXDOMAIN"),
         ("dns-silent-resolver", "etcd", "left-out", "no answer"),
-        ("dns-after-partition", "etcd", "left-out", "a server failure"),
+        ("dns-after-partition", "etcd", "left-out", "SERVFAIL"),
         ("dns-stale-swap", "etcd", "no-leader", "a stale address"),
-        ("dns-own-name", "zookeeper", "exit", '"no such name"'),
+        ("dns-own-name", "zookeeper", "exit", "NXDOMAIN"),
     ],
 )
 def test_an_outage_under_a_dns_fault_is_reported_with_that_name(
@@ -140,4 +140,4 @@ def test_an_outage_under_a_dns_fault_is_reported_with_that_name(
     assert code in [outage.code for outage in run.verdict.dns_outages], run.summary
     assert re.search(rf"got {got} for n\d\.lab\.internal", run.summary), run.summary
     assert run.report is not None
-    assert "Wrong names, not held against the system" in run.report.read_text()
+    assert "Impact of DNS faults (not counted as a violation)" in run.report.read_text()

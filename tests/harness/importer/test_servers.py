@@ -52,7 +52,7 @@ def test_two_parts_and_two_layouts_of_one_log_are_one_server(tmp_path: Path) -> 
     result = import_texts(tmp_path, texts)
     assert result.leaders == [("server-1", 1), ("server-1", 3)]
     assert sum(op.f == "started" for op in result.ops) == 2
-    assert sum("covers the same time" in note for file in result.imported.files for note in file.notes) == 1
+    assert sum("overlaps with" in note for file in result.imported.files for note in file.notes) == 1
 
 
 def test_lines_that_a_file_repeats_are_read_once(tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ def test_interleaved_lines_that_name_no_writer_never_fail_the_run(tmp_path: Path
         lines += [zookeeper(sid, f"{2 * sid} follows 3"), zookeeper(sid, f"{2 * sid + 1} leads 5", names_writer=False)]
     result = import_texts(tmp_path, {"all": "".join(lines)})
     assert (len(result.leaders), result.verdict.valid) == (2, "unknown")
-    assert "may be the wrong server's" in result.imported.files[0].notes[0]
+    assert "attributed to the wrong server" in result.imported.files[0].notes[0]
 
 
 def test_every_line_and_every_file_is_accounted_for(tmp_path: Path) -> None:
@@ -95,8 +95,8 @@ def test_a_symptom_that_repeats_is_counted(tmp_path: Path) -> None:
     ("text", "problem"),
     [
         ("2031-03-04 10:00:00 GET /\n", r"the first line is '2031-03-04 10:00:00 GET /'(.|\n)*FILE.toml"),
-        (f"{'a' * 16} became leader at term 2\n", "no line has a timestamp"),
-        (etcd("a", "0 idles"), "log of etcd, but no line is about an election"),
+        (f"{'a' * 16} became leader at term 2\n", "no line starts with a timestamp"),
+        (etcd("a", "0 idles"), "log from etcd, but it has no lines about"),
     ],
 )
 def test_a_log_of_which_nothing_is_understood_is_an_error(text: str, problem: str, tmp_path: Path) -> None:

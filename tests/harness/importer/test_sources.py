@@ -102,7 +102,7 @@ def test_a_truncated_archive_gives_what_it_has() -> None:
     records, file = records_of(gzip.compress(log(0, 2000).encode())[:-2000])
     assert 100 < len(records) < 2000
     assert [record.message for record in records if not record.maybe_cut][:100] == messages(0, 100)
-    assert "cut off" in file.notes[0]
+    assert "truncated" in file.notes[0]
 
 
 def test_glued_and_cut_off_json() -> None:
@@ -230,7 +230,7 @@ def test_servers_with_a_line_in_common_are_not_copies() -> None:
     write({"a": log(), "b": log(0, 2) + log(2, 9, "b"), "c": log()})
     assert set(read("a", "b")[0]) == {"a", "b"}
     assert set(read("x=a", "y=c")[0]) == {"x", "y"}
-    assert read("a", "y=c") == ({"y": messages()}, {"c": "all its lines are also in a"})
+    assert read("a", "y=c") == ({"y": messages()}, {"c": "all of its lines are also in a"})
 
 
 def test_one_name_joins_files() -> None:
@@ -255,8 +255,8 @@ def test_everything_else_in_a_folder_is_skipped_with_a_reason(monkeypatch: pytes
     assert logs == {"a": messages()}
     assert set(skipped) == set(os.listdir()) - {"a.log"}
     assert skipped["again"] == "the same file as ./a.log"
-    assert skipped["bomb"].startswith("it expands")
-    assert skipped["all.tgz"] == "a tar archive; unpack it first"
+    assert skipped["bomb"].startswith("the file decompresses to")
+    assert "tar archive" in skipped["all.tgz"]
 
 
 def test_all_files_share_one_allowance_which_counts_short_lines(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -270,7 +270,9 @@ def test_all_files_share_one_allowance_which_counts_short_lines(monkeypatch: pyt
 def test_files_with_one_first_line_are_not_compared_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sources, "COMPARED_FREE_LINES", 0)
     write({name: log(0, 1) + log(1, 3, server=name) for name in "abc"})
-    assert list(read(".")[1].values()) == ["too many other files have its first line; give fewer files"] * 2
+    assert (
+        list(read(".")[1].values()) == ["too many other files contain this file's first line; import fewer files"] * 2
+    )
 
 
 def test_pipes(monkeypatch: pytest.MonkeyPatch) -> None:

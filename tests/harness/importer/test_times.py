@@ -136,13 +136,13 @@ def test_clocks_that_all_step_back_keep_the_order_and_are_pointed_out(tmp_path: 
     }
     result = import_texts(tmp_path, texts)
     assert [epoch for _, epoch in result.leaders] == [1, 2, 3, 4, 5]
-    assert "goes back from 2031-03-04 12:30:00 to 2031-03-04 11:40:00" in " ".join(result.imported.assumptions)
+    assert "jump back from 2031-03-04 12:30:00 to 2031-03-04 11:40:00" in " ".join(result.imported.assumptions)
 
 
 @pytest.mark.parametrize(("ahead_s", "is_said"), [(60, False), (8 * 3600, True)])
 def test_a_log_that_is_far_from_the_others_is_pointed_out(ahead_s: int, is_said: bool, tmp_path: Path) -> None:
     result = import_texts(tmp_path, {"a": etcd("a", "0 leads 2"), "b": etcd("b", "0 leads 3", ahead_s)})
-    assert ("another zone" in " ".join(result.imported.assumptions)) is is_said
+    assert ("different time zone" in " ".join(result.imported.assumptions)) is is_said
 
 
 def journal(*times: str) -> str:

@@ -172,7 +172,7 @@ def test_two_servers_with_one_id_at_the_same_time_are_refused(tmp_path: Path) ->
         "prod": zookeeper(1, "0 starts; 1 leads 1; 900 follows 2"),
         "test": zookeeper(1, "100 starts; 101 leads 2"),
     }
-    with pytest.raises(UsageError, match=r"both of server 1 at the same time(.|\n)*one cluster at a time"):
+    with pytest.raises(UsageError, match=r"both claim to be from server 1(.|\n)*one cluster at a time"):
         import_texts(tmp_path, texts)
 
 

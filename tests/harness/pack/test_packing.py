@@ -392,7 +392,7 @@ def test_a_pack_cannot_take_private_files_that_nobody_named(name: str, monkeypat
 def test_what_a_pack_would_take_is_listed_before_it_is_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     sent(failed(NODE), monkeypatch)
     write(Path(), "node_modules/pg/index.js")
-    listed = f"{Path.cwd()}/node_modules OF THIS MACHINE"
+    listed = f"{Path.cwd()}/node_modules FROM THIS MACHINE"
     assert listed in onethrone("run", "--schedule", "sent.zip").expect(254).stderr
     assert listed in onethrone("run", "--schedule", "sent.zip", "--dry-run").expect(0).stdout
     assert not list(Path("sent").glob(".supplied*"))

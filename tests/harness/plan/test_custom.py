@@ -108,10 +108,10 @@ def test_a_closure_is_found_only_while_it_lives() -> None:
         ({"guarantees": ["custom_checks.py:no_put_fail"]}, "did you mean"),
         ({"guarantees": ["other.py:f"]}, "no such file"),
         ({"guarantees": ["nobody"]}, "is installed"),
-        ({"guarantees": ["custom_checks.py:Puts"]}, "not a promise"),
-        ({"guarantees": [lambda ops: (), lambda ops: ()]}, "two promises are called lambda"),
+        ({"guarantees": ["custom_checks.py:Puts"]}, "not a guarantee"),
+        ({"guarantees": [lambda ops: (), lambda ops: ()]}, "two guarantees are called lambda"),
         ({"workload": "custom_checks.py:no_put_fails"}, "not a workload"),
-        ({"workload": onethrone.Client}, "needs a method generate"),
+        ({"workload": onethrone.Client}, "must define the method generate"),
     ],
 )
 def test_wrong_code_is_refused_before_the_run(options: dict[str, Any], why: str) -> None:
@@ -165,11 +165,11 @@ def test_reports_show_the_saved_result_and_the_notes(run: Path, checks: Path, ca
     command(capsys, "report", copy)
     page = (copy / "report.html").read_text()
     assert "Every put &lt;succeeds&gt;." in page
-    assert "put (yours)" in page
+    assert "put (custom)" in page
     assert "<b>now</b>" in texts('<section id="your-notes".*?</section>', page)[0]
     markdown = command(capsys, "report", copy, "--to", "md")[1]
     assert 'Your put "k" fails (no leader).' in markdown
-    assert "The test notes" in markdown
+    assert "Note from the test" in markdown
     assert ":f :own/put" in command(capsys, "report", copy, "--to", "edn")[1]
 
 

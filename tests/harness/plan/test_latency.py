@@ -42,8 +42,8 @@ def test_the_deadline_of_a_failover_grows_and_no_overlap_is_allowed_for() -> Non
 @pytest.mark.parametrize(
     ("nemesis", "says"),
     [
-        (NemesisPlan(jitter_s=0.01), "needs a latency that is at least as long"),
-        (NemesisPlan(latency_s=0.01, never=("n1",)), "needs rules on every host"),
+        (NemesisPlan(jitter_s=0.01), "must not be greater than latency_s"),
+        (NemesisPlan(latency_s=0.01, never=("n1",)), "applies to every host"),
         (NemesisPlan(latency_s=5), "raise the system's timeouts"),
     ],
 )
@@ -54,7 +54,7 @@ def test_a_latency_that_no_run_can_keep_is_refused(nemesis: NemesisPlan, says: s
 
 def test_a_host_that_cannot_delay_packets_is_named() -> None:
     capabilities = {"n1": {"netem": "no netem", "delay-line": ""}, "n2": {"netem": "no netem", "delay-line": "too old"}}
-    with pytest.raises(UsageError, match=r"^n2 cannot keep a latency: no netem; too old"):
+    with pytest.raises(UsageError, match=r"^cannot add latency on n2: no netem; too old"):
         run_schedule.check_latency(LAB.replace(nemesis=LATENCY), capabilities)
 
 

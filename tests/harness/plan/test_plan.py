@@ -46,19 +46,19 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         load(write(tmp_path, text))
     message = str(caught.value)
     assert "plan.toml" in message
-    assert "sed: there is no such key (did you mean seed?)" in message
-    assert "[system.onethrone] tick_mss: there is no such key (did you mean tick_ms?)" in message
+    assert "sed: unknown key (did you mean seed?)" in message
+    assert "[system.onethrone] tick_mss: unknown key (did you mean tick_ms?)" in message
     assert "limit_s" in message
-    assert "[time] limit_s: needs seconds, or a length of time as in 90s, 10m, 8h or 1d, not 'long'" in message
+    assert "[time] limit_s: must be a number of seconds or a duration such as 90s, 10m, 8h or 1d, not 'long'" in message
     assert all(line.startswith(f"{tmp_path}") for line in message.splitlines()), "one problem a line"
 
 
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "no hosts are given"),
-        ("[hosts]\nmake = 'lab:5'\nnames = ['a', 'b', 'c']", "in two ways"),
-        ("[hosts]\nmake = 'lab:2'", "at least 3 participants"),
+        ("", "no hosts were given"),
+        ("[hosts]\nmake = 'lab:5'\nnames = ['a', 'b', 'c']", "only one of make"),
+        ("[hosts]\nmake = 'lab:2'", "at least 3 voting servers"),
         ("[hosts]\nmake = 'lab:1000'", "from 1 to"),
         ("[hosts]\nmake = 'lab:99999999999999999'", "from 1 to"),
         ("seed = 1" + 400 * "0" + "\n[hosts]\nmake = 'lab:3'", "seed: a number of over 100 digits"),
@@ -68,55 +68,58 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ),
         ("[hosts]\nmake = 'lab:0'", "from 1 to"),
         ("[hosts]\nmake = 'lba:5'", "did you mean lab?"),
-        ("[hosts]\nnames = ['a', 'a', 'b', 'c']", "named twice"),
+        ("[hosts]\nnames = ['a', 'a', 'b', 'c']", "duplicate host name"),
         (
             "[hosts]\nmake = 'lab:3'\n[ensemble]\nobservers = ['n9']",
             "[ensemble] observers: n9 is not one of the servers",
         ),
         ("[hosts]\nmake = 'lab:3'\n[ensemble]\ngroups = [['n1'], ['n2']]", "exactly one group"),
-        ("[hosts]\nmake = 'lab:3'\nssh_config = 'x'", "of their own"),
+        ("[hosts]\nmake = 'lab:3'\nssh_config = 'x'", "have their own OpenSSH config"),
         ("[hosts]\nnames = ['a', 'b', 'c']\nnetwork = '10.99'", "[hosts] network: '10.99' is not a network"),
         ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = { a = 'b' }", "[hosts] addresses: a: 'b' is not an IP address"),
         ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = { d = '10.0.0.1' }", "addresses: d is not one of the hosts"),
-        ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = ['10.0.0.1']", "[hosts] addresses: needs a table of strings"),
+        ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = ['10.0.0.1']", "[hosts] addresses: must be a table of strings"),
         ("[hosts]\nmake = 'lab:3'\ndirectory = 'relative'", "an absolute path"),
         ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/../etc'", "an absolute path"),
-        ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/%s'" % ("x" * 60), "use a shorter path"),
-        ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = 0", "limit_s: above 0, at most 604800, not 0"),
+        ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/%s'" % ("x" * 60), "the path must be at most"),
+        ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = 0", "limit_s: must be greater than 0 and at most 604800, not 0"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = inf", "not inf"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nstart_s = nan", "not nan"),
-        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nheal_after_s = 1e12", "heal_after_s: above 0"),
-        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nfaults = ['kil']", "there is no 'kil' (did you mean kill?)"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nheal_after_s = 1e12", "heal_after_s: must be greater than 0"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nfaults = ['kil']", "unknown fault type 'kil' (did you mean kill?)"),
         (
             "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nfaults = ['clock']",
             "that would be skewed",
         ),
         (
             "[hosts]\nmake = 'vms:3'\n[nemesis]\nfaults = ['host-clock']",
-            "host-clock: nobody allowed it: add --allow-host",
+            "host-clock: this fault needs explicit permission; add --allow-host",
         ),
         (
             "[hosts]\nmake = 'vms:3'\n[nemesis]\nfaults = ['power-cut', 'disk-full']",
-            "cannot be in one run: for disk-full",
+            "cannot be used in the same run: disk-full keeps",
         ),
         ("[hosts]\nmake = 'lab:3'\n[workload]\nrate_per_s = 1e9", "rate_per_s"),
-        ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 2888", "three different ports"),
-        ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 70000", "client_port: above 0, at most 65535"),
-        ("[hosts]\nmake = 'lab:3'\n[deadlines]\nconvergence_s = -1", "convergence_s: from 0"),
-        ("seed = -1\n[hosts]\nmake = 'lab:3'", "seed: from 0"),
-        ("system = 'chubby'\n[hosts]\nmake = 'lab:3'", "there is no 'chubby'"),
+        ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 2888", "must all be different"),
+        (
+            "[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 70000",
+            "client_port: must be greater than 0 and at most 65535",
+        ),
+        ("[hosts]\nmake = 'lab:3'\n[deadlines]\nconvergence_s = -1", "convergence_s: must be from 0"),
+        ("seed = -1\n[hosts]\nmake = 'lab:3'", "seed: must be from 0"),
+        ("system = 'chubby'\n[hosts]\nmake = 'lab:3'", "unknown system 'chubby'"),
         (
             "[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorums'",
-            "there is no 'half-quorums' (did you mean half-quorum?)",
+            "unknown bug 'half-quorums' (did you mean half-quorum?)",
         ),
         (
             "system = 'zookeeper'\n[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorum'",
-            "no bug can be planted in zookeeper",
+            "zookeeper does not support planted bugs",
         ),
-        ("[hosts]\nmake = 'lab:3'\n[ensemble.weights]\nn1 = 2", "give groups"),
+        ("[hosts]\nmake = 'lab:3'\n[ensemble.weights]\nn1 = 2", "only within groups"),
         (
             "[hosts]\nmake = 'lab:3'\n[ensemble]\ngroups = [['n1', 'n2', 'n3']]\nweights = {n1 = 0, n2 = 0, n3 = 0}",
-            "all are 0, so no server can be elected",
+            "all weights are 0, so no server can be elected",
         ),
         ("this is not toml", "cannot be read as a plan"),
     ],
@@ -138,9 +141,12 @@ def test_a_simulated_run_may_pick_fault_types_that_spoil_each_other_on_hosts() -
 def test_a_known_limit_that_could_never_match_is_refused(tmp_path: Path) -> None:
     limits = "known_limits = [{type = 'partiton', role = 'leader'}, {type = 'clock', shape = 'deaf'}]"
     assert list(map(str, checks.problems(load(write(tmp_path, f"{limits}\n[hosts]\nmake = 'lab:3'"))))) == [
-        "[known_limits 1] type: there is no kind of fault 'partiton' (did you mean partition?)",
-        "[known_limits 2] shape: clock has no shape; leave it out",
-        '[known_limits 2] role: is missing: "leader" or "follower", whichever the fault hits',
+        "[known_limits 1] type: unknown fault type 'partiton' (did you mean partition?)",
+        "[known_limits 2] shape: clock faults have no shape; remove this key",
+        (
+            '[known_limits 2] role: is missing; set it to "leader" or "follower", the role of the server that '
+            "the fault hits"
+        ),
     ]
 
 
@@ -171,39 +177,42 @@ def test_a_key_in_seconds_takes_a_length_of_time(tmp_path: Path, text: str, seco
     assert load(write(tmp_path, f"[time]\nlimit_s = {text}\n")).time.limit_s == seconds
 
 
-NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.onethrone]'
+NAME_ONE = 'system: must name exactly one system, as in system = "onethrone" or [system.onethrone]'
 
 
 @pytest.mark.parametrize(
     ("text", "problems"),
     [
-        ("seed = 'x'", ["seed: needs a whole number, not the string 'x'"]),
-        ("seed = true", ["seed: needs a whole number, not true"]),
-        ("name = 7", ["name: needs a string, not 7"]),
-        ("hosts = 3", ["hosts: needs a table, not 3"]),
-        ("[hosts]\nnames = 'n1'", ["[hosts] names: needs a list of strings, not the string 'n1'"]),
-        ("[ensemble]\ngroups = ['n1']", ["[ensemble] groups: needs a list of lists of strings, not the list ['n1']"]),
-        ("[ensemble]\nweights = {n1 = 'x'}", ["[ensemble] weights: needs a table of whole numbers, not {n1 = 'x'}"]),
-        ("[workload]\nrate_per_s = []", ["[workload] rate_per_s: needs a number, not the list []"]),
+        ("seed = 'x'", ["seed: must be a whole number, not the string 'x'"]),
+        ("seed = true", ["seed: must be a whole number, not true"]),
+        ("name = 7", ["name: must be a string, not 7"]),
+        ("hosts = 3", ["hosts: must be a table, not 3"]),
+        ("[hosts]\nnames = 'n1'", ["[hosts] names: must be a list of strings, not the string 'n1'"]),
+        ("[ensemble]\ngroups = ['n1']", ["[ensemble] groups: must be a list of lists of strings, not the list ['n1']"]),
+        ("[ensemble]\nweights = {n1 = 'x'}", ["[ensemble] weights: must be a table of whole numbers, not {n1 = 'x'}"]),
+        ("[workload]\nrate_per_s = []", ["[workload] rate_per_s: must be a number, not the list []"]),
         (
             "[time]\nlimit_s = '1w'\nstart_s = {}",
             [
-                "[time] limit_s: needs seconds, or a length of time as in 90s, 10m, 8h or 1d, not '1w'",
-                "[time] start_s: needs a number, not a table",
+                "[time] limit_s: must be a number of seconds or a duration such as 90s, 10m, 8h or 1d, not '1w'",
+                "[time] start_s: must be a number, not a table",
             ],
         ),
         ("system = 7", [NAME_ONE]),
         ("[system.onethrone]\n[system.zookeeper]", [NAME_ONE]),
-        ("[system.onethrone]\ntik_ms = 5", ["[system.onethrone] tik_ms: there is no such key (did you mean tick_ms?)"]),
-        ("[system.onethrone]\ntick_ms = 'x'", ["[system.onethrone] tick_ms: needs a whole number, not the string 'x'"]),
+        ("[system.onethrone]\ntik_ms = 5", ["[system.onethrone] tik_ms: unknown key (did you mean tick_ms?)"]),
+        (
+            "[system.onethrone]\ntick_ms = 'x'",
+            ["[system.onethrone] tick_ms: must be a whole number, not the string 'x'"],
+        ),
         (
             "[system.onethrone]\ntick_ms = 5\n[ensemble]\ntick_ms = 5",
             ["[ensemble] tick_ms: this key belongs in [system.onethrone]"],
         ),
-        ("ensemble = 7", ["ensemble: needs a table, not 7"]),
-        ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: needs 'paramiko' or 'openssh', not the string 'telnet'"]),
-        ("a = 5s\n", ['cannot be read as a plan: it is not TOML, at line 1, column 6; a text needs quotes: a = "5s"']),
-        ("a = 1\nb = = 2", ["cannot be read as a plan: it is not TOML, at line 2, column 5"]),
+        ("ensemble = 7", ["ensemble: must be a table, not 7"]),
+        ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: must be 'paramiko' or 'openssh', not the string 'telnet'"]),
+        ("a = 5s\n", ['cannot be read as a plan: invalid TOML, at line 1, column 6; strings need quotes: a = "5s"']),
+        ("a = 1\nb = = 2", ["cannot be read as a plan: invalid TOML, at line 2, column 5"]),
         (
             "system = 'etcd'\n[system.etcd]",
             ["cannot be read as a plan: the same key or table appears twice, at line 2, column 13"],
@@ -233,10 +242,10 @@ def test_a_wrong_value_of_a_type_that_only_a_plug_in_has_is_refused_clearly() ->
     document: dict[str, Any] = {"limit": "x", "mode": "c", "modes": ["c"], "limits": {"n1": "x"}}
     assert toml.decode(document, Unusual, problems) == Unusual()
     assert list(map(str, problems)) == [
-        "limit: needs a whole number, not the string 'x'",
-        "mode: needs 'a' or 'b', not the string 'c'",
-        "modes: needs a list of the strings 'a' or 'b', not the list ['c']",
-        "limits: needs a table of values of the type float | None, not {n1 = 'x'}",
+        "limit: must be a whole number, not the string 'x'",
+        "mode: must be 'a' or 'b', not the string 'c'",
+        "modes: must be a list of the strings 'a' or 'b', not the list ['c']",
+        "limits: must be a table of values of the type float | None, not {n1 = 'x'}",
     ]
 
 
@@ -269,16 +278,16 @@ def test_every_mistake_of_a_plan_is_named_at_once_with_its_line_and_nothing_that
     with pytest.raises(UsageError) as caught:
         load(file)
     assert [line.removeprefix(f"{file}:").partition(" (")[0] for line in str(caught.value).splitlines()] == [
-        "1: nam: there is no such key",
-        "2: seed: needs a whole number, not the string 'seven'",
-        "4: [hosts] names: needs a list of strings, not the string 'n1'",
-        "7: [ensemble] bug: there is no 'half-quorun'",
-        "9: [time] start_s: needs seconds, or a length of time as in 90s, 10m, 8h or 1d, not 'soon'",
-        "10: [time] limit_s: above 0, at most 604800, not -3",
-        "13: [nemesis] faults: there is no 'kil'",
-        "15: [workload] workers: above 0, at most 16, not 99",
-        "17: [system.onethrone] tick_ms: above 0, at most 60000, not 0",
-        "18: [system.onethrone] tik: there is no such key",
+        "1: nam: unknown key",
+        "2: seed: must be a whole number, not the string 'seven'",
+        "4: [hosts] names: must be a list of strings, not the string 'n1'",
+        "7: [ensemble] bug: unknown bug 'half-quorun'",
+        "9: [time] start_s: must be a number of seconds or a duration such as 90s, 10m, 8h or 1d, not 'soon'",
+        "10: [time] limit_s: must be greater than 0 and at most 604800, not -3",
+        "13: [nemesis] faults: unknown fault type 'kil'",
+        "15: [workload] workers: must be greater than 0 and at most 16, not 99",
+        "17: [system.onethrone] tick_ms: must be greater than 0 and at most 60000, not 0",
+        "18: [system.onethrone] tik: unknown key",
     ]
 
 
@@ -342,21 +351,24 @@ def test_whatever_the_text_a_line_is_one_of_its_lines(text: str, table: str) -> 
 
 def test_a_file_that_is_no_text_is_no_plan(tmp_path: Path) -> None:
     (tmp_path / "plan.toml").write_bytes(b"name = '\xff'")
-    with pytest.raises(UsageError, match="it is not text in UTF-8"):
+    with pytest.raises(UsageError, match="not valid UTF-8"):
         load(tmp_path / "plan.toml")
 
 
 @pytest.mark.parametrize(
     ("more", "reason"),
     [
-        ("[ensemble]\nobservers = ['n4']", "[ensemble] observers: claimant has none"),
-        ("[ensemble]\ngroups = [['n1', 'n2'], ['n3', 'n4']]", "[ensemble] groups: claimant counts majorities only"),
-        ("[ensemble]\nbug = 'half-quorum'", "[ensemble] bug: no bug can be planted in claimant"),
+        ("[ensemble]\nobservers = ['n4']", "[ensemble] observers: claimant does not support observers"),
+        (
+            "[ensemble]\ngroups = [['n1', 'n2'], ['n3', 'n4']]",
+            "[ensemble] groups: claimant supports only majority quorums",
+        ),
+        ("[ensemble]\nbug = 'half-quorum'", "[ensemble] bug: cannot plant half-quorum"),
         (
             "[nemesis]\nfaults = ['clock']",
             "[nemesis] faults: clock: its events are dated by the clock",
         ),
-        (f"[system.'{TOY}']\nport = 0", f"[system.{TOY}] port: above 0, at most 65535, not 0"),
+        (f"[system.'{TOY}']\nport = 0", f"[system.{TOY}] port: must be greater than 0 and at most 65535, not 0"),
     ],
 )
 def test_a_system_says_itself_what_it_cannot_be_or_do(tmp_path: Path, more: str, reason: str) -> None:

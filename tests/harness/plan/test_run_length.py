@@ -34,7 +34,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def refusal(capsys: Capture, arguments: str) -> tuple[str, list[str]]:
     """The cause that the command's error names, and the option that it suggests."""
     code, _, err = command(capsys, *shlex.split(arguments))
-    match = re.search(r"because (.*)\n.*yourself: (.*)", err)
+    match = re.search(r"because (.*)\n.*explicitly with (.*)", err)
     assert (code, bool(match)) == (254, True), err
     assert match is not None
     return match[1], match[2].split()
@@ -59,7 +59,7 @@ def assert_refused_until_given_a_length(capsys: Capture, arguments: str, cause: 
         ("--hosts lab:3 --system patroni --set ttl_s=2h --set primary_start_timeout_s=9h", "ttl_s is 7200 (2 h)"),
         ("--hosts lab:3 --system zookeeper/init_limit=1000", "tick_ms is 2000 (2 s) and init_limit is 1000"),
         ("--store etcd --candidate 'sleep 9' --lease-time 30m", "lease_s (--lease-time) is 1800 (30 min)"),
-        ("--store mongodb/election_s=1800 --candidate 'sleep 9'", "the store's election_s is 1800 (30 min)"),
+        ("--store mongodb/election_s=1800 --candidate 'sleep 9'", "the lock service's election_s is 1800 (30 min)"),
     ],
 )
 def test_a_long_setting_is_named(capsys: Capture, arguments: str, cause: str) -> None:

@@ -74,12 +74,12 @@ def test_the_simulator_repeats_a_fast_run_at_its_speed() -> None:
 
 
 def test_a_speedup_that_the_system_does_not_allow_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="election_ms is 500, and cannot be less than 100; use at most 5"):
+    with pytest.raises(UsageError, match="election_ms is 500, and cannot be less than 100; use a speedup of at most 5"):
         planned(settings={"election_ms": 500}, speedup=6)
-    with pytest.raises(UsageError, match="does not say which of its settings are timeouts"):
+    with pytest.raises(UsageError, match="is declared as a timeout"):
         planned(system=thing(tmp_path, ""), speedup=2)
     attached = planned(speedup=2).replace(attach=AttachPlan(unit="etcd"))
-    assert "takes servers as they are" in str(*speedup.problems(attached))
+    assert "cannot reconfigure running servers" in str(*speedup.problems(attached))
 
 
 def test_a_file_names_its_timeouts_and_whole_numbers_stay_whole(tmp_path: Path) -> None:
@@ -91,7 +91,9 @@ def test_a_file_names_its_timeouts_and_whole_numbers_stay_whole(tmp_path: Path) 
 
 @pytest.mark.parametrize("entry", ["mode = 1", "other = 1", "election_ms = 0", "election_ms = 0.5", 'retry_s = "1s"'])
 def test_a_wrong_timeout_in_a_file_is_named(tmp_path: Path, entry: str) -> None:
-    with pytest.raises(UsageError, match=rf"\[shortest_timeouts\] {entry.split(maxsplit=1)[0]}: needs"):
+    with pytest.raises(
+        UsageError, match=rf"\[shortest_timeouts\] {entry.split(maxsplit=1)[0]}: (must be|.* has no numeric setting)"
+    ):
         planned(system=thing(tmp_path, entry))
 
 
@@ -100,7 +102,7 @@ def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path)
     options: Options = {"store": "etcd", "candidate": f"python3 {script}", "lease_time_s": 10, "speedup": 5}
     script.write_text("LEASE_S = 10")
     with ExitStack() as resources:
-        with pytest.raises(UsageError, match="do not take their lease time from a timeout"):
+        with pytest.raises(UsageError, match="does not come from a timeout"):
             plan_of(options, resources, dry_run=True)
         script.write_text("LEASE_S = os.environ['ONETHRONE_LEASE_S']")
         plan, _ = plan_of(options, resources, dry_run=True)

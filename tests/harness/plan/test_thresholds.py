@@ -65,7 +65,7 @@ def test_a_run_that_can_lower_nothing_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("version", "has_them"), [("1.4.9", False), ("1.5.0", True), ("1.11.3", True)])
 def test_a_release_that_lacks_the_thresholds_lowers_none(version: str, has_them: bool) -> None:
     why = thresholds.why_not(planned(system=f"nomad@{version}"))
-    assert why == ("" if has_them else "this release has no settings for snapshots or batches")
+    assert why == ("" if has_them else "this release has no snapshot or batch settings")
 
 
 @pytest.mark.parametrize("entry", ["other = 1", "mode = 1", "every = -1", "every = 0.5", "election_ms = 5"])

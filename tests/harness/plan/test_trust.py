@@ -182,7 +182,7 @@ def test_with_trust_the_plug_in_is_imported_but_consent_stays_behind(onethrone: 
     folder = run_with(system="NAME.extra:X", hosts={"names": NAMES, "allowed": NAMES, "allow_host_clock": True})
     code, output = onethrone("run", "--schedule", folder, "--trust")
     assert ran()
-    assert (code, "its consent does not count" in output, MINE in output) == (254, True, True)
+    assert (code, "on hosts is ignored" in output, MINE in output) == (254, True, True)
     assert load(folder / "plan.toml", trust.Trust(granted=True)).hosts == HostsPlan(names=NAMES)
 
 
@@ -346,7 +346,7 @@ def test_an_untrusted_campaign_needs_your_consent(onethrone: Command) -> None:
     hosts = campaigns.HostsSection(ensembles=("n1,n2,n3",), allowed=NAMES)
     folder = fake_campaign(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
-    assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output
+    assert (code, "inject faults on n1, n2 and n3" in output) == (254, True), output
 
 
 def test_a_resumed_copy_makes_no_links_around_itself() -> None:
@@ -441,7 +441,7 @@ def test_a_pack_is_not_unpacked_where_other_programs_would_pick_it_up(name: str)
 @pytest.mark.parametrize(
     ("names", "why"),
     [
-        (["d/" * 1500 + "f"], "is not the name of a file"),
+        (["d/" * 1500 + "f"], "is not a valid file name"),
         ([f"{number}/{'d/' * 14}f" for number in range(150)], "more than 2000 folders"),
     ],
 )

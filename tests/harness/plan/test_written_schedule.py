@@ -64,20 +64,20 @@ def test_a_whole_schedule_stays_as_it_is() -> None:
 @pytest.mark.parametrize(
     ("data", "problem"),
     [
-        (KILL, "needs a list of faults"),
-        ([KILL, KILL | {"lasts": 1}], r"\[faults 2\] lasts: there is no such key"),
-        ([KILL | {"for_s": "long"}, KILL], r"\[faults 1\] for_s: needs seconds"),
-        ([KILL | {"for": 1, "for_s": 2}], "for: for_s is given too"),
-        ([KILL | {"for": 0}], "for: 0 is not a length of time"),
-        ([KILL, KILL | {"after": "f1"}], "f1 is permanent"),
+        (KILL, "must be a list of faults"),
+        ([KILL, KILL | {"lasts": 1}], r"\[faults 2\] lasts: unknown key"),
+        ([KILL | {"for_s": "long"}, KILL], r"\[faults 1\] for_s: must be a number of seconds"),
+        ([KILL | {"for": 1, "for_s": 2}], "for: this is short for for_s"),
+        ([KILL | {"for": 0}], "for: 0 is not a valid duration"),
+        ([KILL, KILL | {"after": "f1"}], "f1 never ends"),
         ([KILL | {"after": "f2"}, KILL], "no fault 'f2' above"),
         ([KILL | {"for": 1}, KILL | {"after": "f1", "with": "f1"}], "cannot be combined"),
         ([KILL | {"type": "restart"}], "did you mean stop"),
-        ([{"targets": "leader"}], "type: it is missing"),
-        ([KILL | {"when": {"server": "leader"}}], "when.event: it is empty"),
+        ([{"targets": "leader"}], "type: this key is required"),
+        ([KILL | {"when": {"server": "leader"}}], "when.event: must name an event"),
         ([KILL | {"targets": {"n1"}}], "only dicts, lists"),
-        ({"faults": ["kill"]}, r"\[faults 1\] needs a table"),
-        ({"faults": [KILL | {"for_s": 9}], "majority_at_s": 5}, "has to be over by majority_at_s"),
+        ({"faults": ["kill"]}, r"\[faults 1\] must be a table"),
+        ({"faults": [KILL | {"for_s": 9}], "majority_at_s": 5}, "must end by majority_at_s"),
     ],
 )
 def test_wrong_data_is_refused_with_its_place(data: Any, problem: str) -> None:
@@ -130,13 +130,13 @@ def test_all_mistakes_are_reported_at_once_with_their_lines(tmp_path: Path) -> N
         load(file, ["n1", "n2", "n3"])
     lines = str(raised.value).replace(str(file), "").splitlines()
     starts = [
-        ":1: sead: there is no such key (did you mean seed?)",
-        ":3: [fault 1] type: there is no kind 'kil' (did you mean kill?)",
-        ":4: [fault 1] targets: there is no target 'leeder' (did you mean leader?)",
-        ":5: [fault 1] for: needs seconds",
-        ":8: [fault 2] targets: @f9: no fault f9",
-        ":9: [fault 2] percent: 500 is not",
-        ": f2: there is no host 'n7'",
+        ":1: sead: unknown key (did you mean seed?)",
+        ":3: [fault 1] type: unknown fault type 'kil' (did you mean kill?)",
+        ":4: [fault 1] targets: unknown target 'leeder' (did you mean leader?)",
+        ":5: [fault 1] for: must be a number of seconds",
+        ":8: [fault 2] targets: @f9: no earlier",
+        ":9: [fault 2] percent: ",
+        ": f2: unknown host 'n7'",
     ]
     assert [line[: len(start)] for line, start in zip(lines, starts, strict=True)] == starts
 
@@ -155,11 +155,11 @@ SHORT_PAUSE = {"type": "pause", "targets": "leader", "for": "10ms"}
     [
         ([KILL], ""),
         ([], "has no faults"),
-        (PHASES | {"faults": [KILL]}, r"majority recovery lasts 2 s, too short .* bound of \d"),
+        (PHASES | {"faults": [KILL]}, r"majority recovery lasts only 2 s, too short .* deadline of \d"),
         (PHASES | {"faults": [KILL], "until": "converged"}, ""),
         (PHASES | {"faults": [KILL], "majority_at_s": 5}, ""),
         (PHASES | {"faults": [KILL | {"for": 1}], "majority_at_s": 36}, ""),
-        (PHASES | {"faults": [KILL], "everyone_at_s": 69}, "full recovery lasts 1 s"),
+        (PHASES | {"faults": [KILL], "everyone_at_s": 69}, "full recovery lasts only 1 s"),
         ([SHORT_PAUSE], "no fault lasts longer than 0.01 s"),
         ([SHORT_PAUSE | {"until": "converged"}], ""),
         ([SHORT_PAUSE, KILL | {"for": "10ms"}], ""),

@@ -171,8 +171,8 @@ def test_messages_from_and_to_a_server_without_a_journal_are_left_out_and_not_sh
     (copy / "n2" / "journal.jsonl").unlink()
     rest = exchange(copy)
     assert list(rest) == [m for m in exchanged if "n2" not in (m.sender, m.receiver)]
-    assert "no journal of n2" in rest.notes[0]
-    assert "messages are left out" in rest.notes[1]
+    assert "no journal for n2" in rest.notes[0]
+    assert "messages are not shown" in rest.notes[1]
 
 
 def test_a_damaged_journal_is_used_up_to_the_damage_and_nothing_after_it_counts_as_lost(
@@ -185,7 +185,7 @@ def test_a_damaged_journal_is_used_up_to_the_damage_and_nothing_after_it_counts_
         "".join([*original_lines[:half], original_lines[half].replace("now", "mow"), *original_lines[half + 1 :]])
     )
     rest = exchange(copy)
-    assert f"n2/journal.jsonl:{half + 1}: changed" in rest.notes[0]
+    assert f"n2/journal.jsonl:{half + 1}: this line was modified" in rest.notes[0]
     complete = {(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in exchanged}
     assert {(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in rest} < complete
     assert all(m.sent_line <= half for m in rest if m.sender == "n2")
@@ -199,7 +199,7 @@ def test_another_core_than_the_one_that_ran_is_noticed_at_its_first_difference(c
     original_lines[number] = original_lines[number].replace('"reason":"', '"reason":"not ')
     history.write_text("".join(original_lines))
     rest = exchange(copy)
-    assert "of its journal does not repeat" in rest.notes[0]
+    assert "of its journal replays differently" in rest.notes[0]
     assert len(rest) < len(exchanged)
 
 
@@ -207,13 +207,13 @@ def test_a_run_whose_messages_cannot_be_reconstructed_is_refused_with_the_reason
     copy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(messages, "JOURNALS_BYTES_MAX", 1000)
-    with pytest.raises(UsageError, match="too many to be repeated"):
+    with pytest.raises(UsageError, match="too large"):
         exchange(copy)
     (copy / "history.jsonl").unlink()
     monkeypatch.undo()
-    with pytest.raises(UsageError, match="no times"):
+    with pytest.raises(UsageError, match="times of its messages are unknown"):
         exchange(copy)
     bare = tmp_path / "bare"
     bare.mkdir()
-    with pytest.raises(UsageError, match="keep no journal"):
+    with pytest.raises(UsageError, match="do not write a journal"):
         exchange(bare)

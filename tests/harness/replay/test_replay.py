@@ -127,8 +127,8 @@ def test_servers_that_were_killed_and_started_again_repeat_every_effect_and_tran
 def test_the_command_ends_with_0_and_prints_the_counts(recorded: Path) -> None:
     result = command(recorded)
     assert result.return_value == 0, result.output
-    assert "The same: " in result.output
-    assert "Verdict     the same: " in result.output
+    assert "The replay matches: " in result.output
+    assert "Verdict     same as the recorded run: " in result.output
     as_json = json.loads(command(recorded, "--json").output)
     assert as_json["same"] is True
     assert [server["host"] for server in as_json["servers"]] == ["n1", "n2", "n3"]
@@ -198,8 +198,8 @@ def test_a_damaged_journal_ends_the_command_with_254(run: Path) -> None:
     path.write_text("".join(lines(path)[:3] + lines(path)[4:]))
     result = command(run)
     assert result.return_value == 254
-    assert f"{path}:4: changed, or a line before it is missing" in result.output
-    assert "Damaged: 1 of 3" in result.output
+    assert f"{path}:4: this line was modified, or an earlier line is missing" in result.output
+    assert "corruption in 1 of 3" in result.output
 
 
 def test_an_empty_journal_ends_the_command_with_254(run: Path) -> None:
@@ -226,7 +226,7 @@ def test_a_history_without_an_op_is_bad_input(run: Path) -> None:
     (run / "history.jsonl").write_text("")
     result = command(run)
     assert isinstance(result.exception, UsageError), result.output
-    assert str(result.exception).startswith(f"{run / 'history.jsonl'}: there is no op in it")
+    assert str(result.exception).startswith(f"{run / 'history.jsonl'}: the history is empty")
 
 
 def test_a_cut_last_line_is_noted_and_the_rest_is_repeated(run: Path) -> None:
@@ -235,7 +235,7 @@ def test_a_cut_last_line_is_noted_and_the_rest_is_repeated(run: Path) -> None:
     path.write_bytes(full[:-20])
     result = replay_run(run)
     assert result.same
-    assert "the last line is cut" in result.servers[2].notes[0]
+    assert "the last line is truncated" in result.servers[2].notes[0]
     assert result.servers[2].inputs == full.count(b"\n") - 1
 
 
@@ -245,7 +245,7 @@ def test_a_journal_that_lost_an_earlier_process_is_noticed(run: Path) -> None:
     number = next(n for n, line in enumerate(lines(path), 1) if '"start"' in line and n > 1)
     rewrite(path, number, lambda body: {**body, "start": {**body["start"], "disk": "0" * 16}})
     result = replay_run(run, path.parent.name)
-    assert "does not follow from the journal" in result.damaged[0]
+    assert "do not match the journal" in result.damaged[0]
     assert result.damaged[0].startswith(f"{path}:{number}: ")
 
 
@@ -260,8 +260,8 @@ def test_an_input_that_was_another_is_the_first_difference_shown(run: Path) -> N
     assert result.return_value == 1
     assert f"{host}: the effects differ, at {host}/journal.jsonl:{number}" in result.output
     assert "input:    timer connections is due" in result.output
-    assert "repeated: nothing" in result.output
-    assert "Not the same: 1 of 3" in result.output
+    assert "replayed: nothing" in result.output
+    assert "The replay differs: 1 of 3" in result.output
 
 
 def test_another_core_behaves_differently_and_both_sets_of_effects_are_described(recorded: Path) -> None:
@@ -301,7 +301,7 @@ def test_a_transition_too_many_and_one_too_few_in_the_records_are_differences(ru
     path.write_text("".join([*original_lines, original_lines[states[0]]]))
     difference = replay_run(run).servers[0].difference
     assert difference is not None
-    assert "never came out" in difference.problem
+    assert "did not produce" in difference.problem
     path.write_text("".join(original_lines[: states[1]] + original_lines[states[1] + 1 :]))
     difference = replay_run(run).servers[0].difference
     assert difference is not None
@@ -316,7 +316,7 @@ def test_a_host_without_a_journal_makes_the_result_inconclusive(run: Path) -> No
     result = command(run)
     assert result.return_value == 2
     assert "n2" in result.output
-    assert "there is no journal of it" in result.output
+    assert "its journal is missing" in result.output
 
 
 def test_the_servers_of_a_mixed_run_that_keep_no_journal_are_named_and_the_others_are_replayed(run: Path) -> None:
@@ -329,24 +329,24 @@ def test_the_servers_of_a_mixed_run_that_keep_no_journal_are_named_and_the_other
     (run / "n2" / "journal.jsonl").unlink()
     result = command(run)
     assert result.return_value == 0, result.output
-    assert "Not tested  n2: ZooKeeper 3.8.0 keeps no journal" in result.output
-    assert "Verdict     the same: " in result.output
+    assert "Not tested  n2: ZooKeeper 3.8.0 does not write a journal" in result.output
+    assert "Verdict     same as the recorded run: " in result.output
     (run / "n1" / "journal.jsonl").unlink()
     result = command(run)
     assert result.return_value == 2
-    assert "n1: there is no journal of it" in result.output
+    assert "n1: its journal is missing" in result.output
 
 
 def test_what_cannot_be_replayed_gets_a_clear_error(run: Path, tmp_path: Path) -> None:
     for argv, expected in (
-        ([tmp_path / "nowhere"], "there is no such folder"),
+        ([tmp_path / "nowhere"], "no such folder"),
         ([tmp_path], "there is nothing to replay"),
-        ([run, "--server", "n9"], "there are: n1, n2, n3"),
-        ([run, "--step"], "Name one with --server"),
-        ([run, "--bug", "nonsense"], "there is no such bug"),
-        ([run, "--server", "n1", "--until", "soon"], "give a run time such as 12.5s"),
-        ([run, "--server", "n1", "--until", "-1s"], "--until '-1s': a run begins at 0 s"),
-        ([run, "--server", "n1", "--until", "line:0"], "--until 'line:0': a journal's first line is line:1"),
+        ([run, "--server", "n9"], "choose from: n1, n2, n3"),
+        ([run, "--step"], "Choose one with --server"),
+        ([run, "--bug", "nonsense"], "unknown bug"),
+        ([run, "--server", "n1", "--until", "soon"], "expected a time such as 12.5s"),
+        ([run, "--server", "n1", "--until", "-1s"], "--until '-1s': the time cannot be negative"),
+        ([run, "--server", "n1", "--until", "line:0"], "--until 'line:0': line numbers start at line:1"),
     ):
         result = command(*argv)
         assert isinstance(result.exception, UsageError), result.output
@@ -358,7 +358,7 @@ def test_what_cannot_be_replayed_gets_a_clear_error(run: Path, tmp_path: Path) -
 
 def state_of(output: str) -> dict[str, str]:
     """The full state that stepping ends with."""
-    tail = output[output.index("its full state:") :].splitlines()[1:]
+    tail = output[output.index("Full state of") :].splitlines()[1:]
     return dict(line.strip().split(": ", 1) for line in tail)
 
 
@@ -370,7 +370,7 @@ def test_stepping_shows_each_input_its_effects_and_what_changed(recorded: Path) 
     assert "the server starts" in result.output
     assert "=> REPORT LOOKING" in result.output
     state: dict[str, str] = {}
-    for line in result.output[: result.output.index("its full state:")].splitlines():
+    for line in result.output[: result.output.index("Full state of")].splitlines():
         if line.endswith("the server starts"):
             state = {}
         if not line.startswith("       "):

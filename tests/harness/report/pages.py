@@ -11,13 +11,11 @@ from onethrone.checker.verdict import Verdict
 from tests.support.report_histories import ReportHistoryBuilder
 from tests.support.verdicts import verdict_with
 
-PASSED = verdict_with(summary="Valid: each of 5 epochs had one leader.")
+PASSED = verdict_with(summary="PASSED: each of 5 epochs had one leader.")
 PASSED.results = [Result("unique-leader", True, stats={"epochs": 5})]
 
 
-def failed_verdict(
-    builder: ReportHistoryBuilder, message: str = "epoch 1 has two established leaders, n5 and n4"
-) -> Verdict:
+def failed_verdict(builder: ReportHistoryBuilder, message: str = "epoch 1 had two leaders, n5 and n4") -> Verdict:
     """The verdict that a story with two leaders of epoch 1 deserves."""
     proofs = [
         op for op in builder.ops if op["f"] == "state" and op["value"]["established"] and op["value"]["epoch"] == 1
@@ -26,7 +24,7 @@ def failed_verdict(
     faults = [{"fault": "f1", "f": "partition", "hosts": ["n1"], "surely": True}]
     ops = [by_n5["index"], by_n4["index"]]
     violation = Violation("unique-leader", message, ops, ["n4", "n5"], faults, by_n4["time"])
-    return verdict_with(violation, summary="Invalid: epoch 1 had two leaders.")
+    return verdict_with(violation, summary="FAILED: epoch 1 had two leaders.")
 
 
 def view(page: Page) -> tuple[float, float]:

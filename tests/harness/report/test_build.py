@@ -142,7 +142,7 @@ def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_partition_that_hit
     path = tmp_path / "history.jsonl"
     assert [row["packets"] for row in view_of(builder, tmp_path)["faults"]["rows"]] == [12, 0]
     page = write_report(path, PASSED, tmp_path / "report.html", "onethrone run")
-    assert page.read_text().count("This cut dropped no packet.") == 1
+    assert page.read_text().count("dropped no packets") == 1
 
 
 def test_the_order_of_a_hosts_own_clock_beats_the_jitter_of_its_mapping(tmp_path: Path) -> None:
@@ -241,7 +241,7 @@ def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_s
     losses = [(row["kind"], row["from"], row["to"], row["count"]) for row in lost["rows"]]
     assert losses == [
         ("vote", "n1", "n2", 4),
-        ("connection to its quorum port: Connection refused", "n2", "n1", 2),
+        ("connection to the quorum port: Connection refused", "n2", "n1", 2),
         ("PING", "n1", "n2", 12),
     ]
     assert (lost["rows"][1]["first"], lost["rows"][1]["last"]) == (20 * S, 30 * S)

@@ -43,7 +43,7 @@ def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
     process = onethrone("report", "--json", history)
     assert json.loads(process.stdout) == {"report": str(tmp_path / "x.html"), "valid": False}
     assert process.code == 0
-    assert "What broke" in (tmp_path / "x.html").read_text()
+    assert 'id="violated"' in (tmp_path / "x.html").read_text()
 
 
 @pytest.mark.slow
@@ -51,9 +51,9 @@ def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
     ("make", "message"),
     [
         (lambda folder: None, "no such file"),
-        (lambda folder: (folder / "x").write_text("{nonsense\n"), "x:1: not an op"),
+        (lambda folder: (folder / "x").write_text("{nonsense\n"), "x:1: not a valid op"),
         (lambda folder: (folder / "x").mkdir(), "there is no history in this folder"),
-        (lambda folder: (folder / "x").write_text(""), "there is no op in it"),
+        (lambda folder: (folder / "x").write_text(""), "the history contains no ops"),
     ],
 )
 def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, make: object, message: str) -> None:
@@ -70,7 +70,7 @@ def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, 
 def test_a_report_that_cannot_be_written_says_where(run: Path) -> None:
     process = onethrone("report", run, "--out", run / "none" / "report.html")
     assert process.code == 254
-    assert f"{run}/none/report.html: the report cannot be written" in process.stderr
+    assert f"{run}/none/report.html: cannot write the report" in process.stderr
 
 
 def test_the_page_asks_for_nothing_and_lets_only_its_own_blocks_run(run: Path) -> None:

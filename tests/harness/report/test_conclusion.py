@@ -29,7 +29,9 @@ def test_lost_writes_are_shown_although_durability_is_not_enforced(is_complete: 
     if not is_complete:
         builder.drop("end", 9.0)
     output = shown(builder, tmp_path)
-    assert "Not claimed: Lost 1 of 4 acknowledged writes." in output
+    assert output.startswith("PASSED WITH WARNINGS: onethrone lost" if is_complete else "INCONCLUSIVE: ")
+    assert "1 of 4 acknowledged writes" in output
+    assert "Violated    durability (not enforced)" in output
     assert "Not tested  lost writes" not in output
 
 
@@ -42,8 +44,8 @@ def test_an_overlap_that_no_lease_can_prevent_is_shown(resumes: bool, tmp_path: 
     if resumes:
         builder.works("n2", 40.2, 45)
     output = shown(builder.finish(90), tmp_path)
-    assert output.startswith("Valid")
-    assert ("A limit of leases: n2 and n3 both acted for 4.60 s." in output) is resumes
+    assert output.startswith("PASSED")
+    assert ("n2 and n3 were both leader for 4.60 s, which no lease" in output) is resumes
 
 
 @pytest.mark.parametrize("second", [[2], [1, 2]])
@@ -61,7 +63,7 @@ def test_a_primary_that_lost_an_append_has_not_kept_all(second: list[int], tmp_p
     assert "Not tested  lost writes" not in output
 
 
-@pytest.mark.parametrize(("outcome", "line"), [("info", "A server is sent a write"), ("fail", "A server refuses")])
+@pytest.mark.parametrize(("outcome", "line"), [("info", "sends a write to a server"), ("fail", "A server rejects")])
 def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_path: Path) -> None:
     kept = [[1, 5], [9, 9]] if outcome == "fail" else [[1, 5]]
     builder = ending_with(good(), n1=kept, n2=kept, n3=kept)
@@ -73,7 +75,7 @@ def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_pa
 
 def test_a_write_that_some_server_still_has_is_not_told_as_lost(tmp_path: Path) -> None:
     output = shown(ending_with(good(), n1=[[1, 1]], n2=[], n3=[]), tmp_path)
-    assert "acknowledges a write that n2 will lack" in output
+    assert "acknowledges a write that is later missing on n2" in output
 
 
 def test_a_kill_stands_where_it_struck_although_its_restart_kills_again(tmp_path: Path) -> None:

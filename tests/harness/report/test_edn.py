@@ -186,7 +186,7 @@ def test_a_file_is_there_whole_or_not_at_all(run: Path, tmp_path: Path) -> None:
     whole = out.read_bytes()
     history = tmp_path / "history.jsonl"
     history.write_bytes((run / "history.jsonl").read_bytes() + b"garbage\n")
-    with pytest.raises(UsageError, match=r"history\.jsonl:\d+: not an op"):
+    with pytest.raises(UsageError, match=r"history\.jsonl:\d+: not a valid op"):
         CliRunner().invoke(
             report, [str(history), "--to", "edn", "--out", str(out)], standalone_mode=False, catch_exceptions=False
         )
@@ -199,10 +199,10 @@ def test_a_file_is_there_whole_or_not_at_all(run: Path, tmp_path: Path) -> None:
     [
         (["nowhere", "--to", "edn"], "nowhere: no such file"),
         ([".", "--to", "edn"], "there is no history in this folder"),
-        (["bare.jsonl", "--to", "edn", "--json"], "--json is only for --to html or md"),
+        (["bare.jsonl", "--to", "edn", "--json"], "--json works only with --to html or md"),
         (
             ["bare.jsonl", "--to", "edn", "--out", "no/such/folder"],
-            "no/such/folder: the report cannot be written: No such",
+            "no/such/folder: cannot write the report: No such",
         ),
     ],
 )

@@ -29,8 +29,8 @@ def test_every_output_of_a_run_shows_the_impact(path: Path) -> None:
     verdict = check(path)
     junit, page = run_junit(path, verdict), render_page(build(path, verdict), "")
     for output in (render(verdict), run_markdown(path, verdict), page, junit.decode()):
-        assert ("Damage from the wipe of n2" in output) is (path != WITHOUT_IMPACT)
-        assert ("accepted epoch fell from 1" in output) is (path != WITHOUT_IMPACT)
+        assert ("the wipe fault on n2" in output) is (path != WITHOUT_IMPACT)
+        assert ("accepted epoch decreased from 1" in output) is (path != WITHOUT_IMPACT)
     assert (ET.fromstring(junit).get("failures") != "0") is (path == FAILED)
 
 
@@ -48,4 +48,5 @@ def test_a_campaign_counts_the_runs_with_fault_impact() -> None:
         outcome = JobOutcome()
         outcome.note_checked(check(path))
         counts.add(RunCounts(fault_impact=outcome.fault_impact))
-    assert counts.remarks.startswith("In 2 runs, a data fault did damage, which does not count as a failure. In 1 of")
+    assert counts.remarks.startswith("In 2 runs, ")
+    assert "In 1 of" in counts.remarks

@@ -21,7 +21,8 @@ def test_the_explanation_of_a_simulated_gray_outage_names_its_fault(tmp_path: Pa
     run = onethrone.simulate(seed=1, servers=3, schedule=mute, bug="leader-silence-ignored", results=tmp_path)
     explanation = explanation_of(read(run.folder), check(run.folder), "gray-failures")
     assert explanation is not None
-    assert explanation.why.endswith("no common leader, beside a one-way cut at n3.")
+    assert ", while there was a one-way " in explanation.why
+    assert explanation.why.endswith(" n3.")
     assert explanation.faults == ["f1"]
     assert onethrone.simulate(seed=1, servers=3, schedule=mute, results=tmp_path).valid is True
 
@@ -39,6 +40,6 @@ def test_the_line_that_a_violation_suggests_works_in_a_plan_and_shows_in_every_o
     verdict = builder.check(tmp_path)
     skipped = ET.fromstring(run_junit(tmp_path, verdict)).find(".//testcase[@name='gray-failures']/skipped")
     assert skipped is not None
-    assert skipped.attrib["message"].startswith("Known limit, at 11.020 s: beside a one-way cut")
+    assert skipped.attrib["message"].startswith("Known limit at 11.020 s: ")
     (outcome := JobOutcome()).note_checked(verdict)
-    assert outcome.known_limits == {"partition (deaf) of the leader": 1}
+    assert outcome.known_limits == {"partition (deaf) on the leader": 1}

@@ -59,5 +59,5 @@ def test_the_live_view_follows_one_group(two_groups: Path) -> None:
     status = RunStatus()
     for op in read(two_groups):
         status.feed(op)
-    assert [event.text for event in status.events if event.kind == "leader"] == ["n1 leads epoch 5"]
+    assert [event.text for event in status.events if event.kind == "leader"] == ["n1 becomes leader in epoch 5"]
     assert status.group == "group orders"

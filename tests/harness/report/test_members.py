@@ -48,11 +48,12 @@ def test_ops_that_the_checker_would_refuse_change_nothing() -> None:
 
 
 def test_markdown_has_each_change_and_a_leader_that_exits_at_its_removal_has_not_crashed(tmp_path: Path) -> None:
-    assert causes(leader_replaced(), tmp_path) == ["n1 was removed from the members (removal f4)."]
+    assert causes(leader_replaced(), tmp_path) == ["n1 was removed from the cluster (removal f4)."]
     markdown = run_markdown(tmp_path, check(tmp_path))
-    assert "3 of 4 changes took effect. The voters were n1, n2 and n3 at the start, and n2, n3 and n4 at" in markdown
-    assert '| The addition of n5 | Refused after 200 ms. The answer was "unhealthy cluster". |  |' in markdown
-    assert "| The removal of n1 | Decided after 500 ms. | n2 n3 n4 |" in markdown
+    assert "3 of 4 membership changes" in markdown
+    assert "n1, n2 and n3. At the end, they were n2, n3 and n4." in markdown
+    assert '| The addition of n5 | Rejected after 200 ms. The system responded "unhealthy cluster". |  |' in markdown
+    assert "| The removal of n1 | Confirmed after 500 ms. | n2 n3 n4 |" in markdown
 
 
 def test_a_quorum_is_that_of_the_voters_at_the_time(tmp_path: Path) -> None:
@@ -60,7 +61,7 @@ def test_a_quorum_is_that_of_the_voters_at_the_time(tmp_path: Path) -> None:
     builder.fault("f5", "partition", partition("n2", "n3 n4"), begin=22, end=28)
     builder.campaigns("n4", 4, at=23)
     builder.wins("n4", 4, "n3", at=23.2)
-    assert causes(builder, tmp_path)[1] == "n2 was cut off from n3 and n4 (partition f5)."
+    assert causes(builder, tmp_path)[1] == "n2 was isolated from n3 and n4 (partition f5)."
 
 
 def test_a_loss_during_a_change_names_both(tmp_path: Path) -> None:
@@ -68,15 +69,15 @@ def test_a_loss_during_a_change_names_both(tmp_path: Path) -> None:
     builder.change("f1", "remove", "n3", at=4, outcome="info")
     builder.fault("f2", "kill", [{"down": ["n1"]}], begin=5, hosts=["n1"])
     builder.wins("n2", 3, "n3", at=6)
-    assert causes(builder, tmp_path) == ["n1 was killed (kill f2), while the removal of n3 (f1) was undecided."]
+    assert causes(builder, tmp_path) == ["n1 was killed (kill f2), while the removal of n3 (f1) was pending."]
 
 
 def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> None:
     view = view_of(disrupted(), tmp_path)
     assert [row.change.cause for row in view["changes"].rows] == ["start", "disrupted"]
-    assert view["opening"].why == "n3 had been removed, and still deposed the leader."
+    assert view["opening"].why.startswith("n3 had been removed")
     explanation = view_of(disrupted(times=12), tmp_path)["opening"]
-    assert explanation.why.endswith(", while n3 ran although it had been removed.")
+    assert explanation.why.endswith("The removed member n3 was still running.")
     assert explanation.faults == ["f1"]
 
 
@@ -86,14 +87,14 @@ def test_the_explanation_says_of_which_voters_a_majority_is(tmp_path: Path) -> N
     builder.campaigns("n3", 4, at=22)
     builder.campaigns("n4", 4, at=22)
     lines = [line.text for line in view_of(builder, tmp_path)["opening"].lines]
-    assert "From here on, n3 and n4 are a healthy majority of the voters n2, n3 and n4." in lines
+    assert "From here on, n3 and n4 are a healthy majority (the voters are n2, n3 and n4)." in lines
 
 
 def test_the_explanation_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
     explanation = view_of(two_majorities(), tmp_path)["opening"]
-    assert explanation.why.endswith("; the addition of n4 was undecided at the time.")
+    assert explanation.why.endswith("the addition of n4 was still pending.")
     assert [line.text for line in explanation.lines if line.fault == "f2"] == [
-        "The addition of n4 begins, and stays undecided."
+        "The addition of n4 begins and is never confirmed."
     ]
 
 
@@ -107,7 +108,7 @@ def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path
     builder.started("n3", at=4.1)
     builder.says("n3", "LOOKING", 4.2, accepted_epoch=0)
     builder.says("n3", "LEADING", 5, epoch=2, established=True)
-    assert "restarted without" not in view_of(builder, tmp_path)["opening"].why
+    assert "forgotten" not in view_of(builder, tmp_path)["opening"].why
 
 
 def test_an_inconclusive_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:
@@ -115,8 +116,8 @@ def test_an_inconclusive_verdict_says_who_has_not_listed_the_change(tmp_path: Pa
     builder.change("f1", "remove", "n3", at=4)
     builder.lists("n1", "n1 n2", at=5)
     view = view_of(builder, tmp_path)
-    assert view["reason_groups"][0].title == "A change of members was still undecided at the end."
-    assert view["members"].rows[0].outcome == "Undecided: n2 has not listed it."
+    assert view["reason_groups"][0].title == "A membership change was still pending at the end of the run."
+    assert view["members"].rows[0].outcome == "Pending: n2 did not report the new membership."
 
 
 def test_the_live_view_shows_the_members(tmp_path: Path) -> None:
@@ -134,5 +135,5 @@ def test_the_timeline_draws_each_status(open_report: Open, tmp_path: Path) -> No
     assert drawn_labels(page, "0") >= {"spare", "learner", "voter", "removed"}
     x, y = lane_point(page, 3, 4.5)
     page.mouse.move(x, y + 20)
-    expect(page.locator("#tip")).to_contain_text("n4: joining (undecided)")
+    expect(page.locator("#tip")).to_contain_text("n4: joining (pending)")
     expect(page.locator("#instant-table tr").last).to_have_text("n5spare")

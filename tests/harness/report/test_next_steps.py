@@ -65,8 +65,8 @@ def commands_of(folder: Path) -> list[str]:
         ("etcd-backoff", "dead connections", ""),
         ("out-of-order", "out of order", "3.9.3"),
         ("two-removals", "removes its followers", ""),
-        ("nomad-handover", "interrupted handover", ""),
-        ("hung-sync", "sync hangs", "3.4.31"),
+        ("nomad-handover", "interrupted leadership transfer", ""),
+        ("hung-sync", "fsync hangs", "3.4.31"),
     ],
 )
 def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in: str, tmp_path: Path) -> None:
@@ -148,13 +148,13 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
     folder = run_folder(tmp_path, "out-of-order", (end, end + '"hindered":{"n1":"no state of n1 could be read"},'))
     verdict = check(folder)
     assert [reason.code for reason in verdict.inconclusive] == ["hindered"]
-    assert [step.label for step in next_steps(folder, verdict, Timeline.of(read(folder)))] == ["Run it again"]
+    assert [step.label for step in next_steps(folder, verdict, Timeline.of(read(folder)))] == ["Repeat the run"]
 
 
 def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
     explanation, finding, step = str(brief(folder, check(folder))).split("\n\n")
-    assert "restarted without their term" in explanation
+    assert "forgotten their term" in explanation
     assert "0.3.16" in finding
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
@@ -166,9 +166,9 @@ def test_a_bare_history_can_only_be_checked() -> None:
 def test_a_range_of_releases_may_be_open() -> None:
     assert select_releases("2..", ["1", "2", "3"]) == ["2", "3"]
     assert select_releases("..2", ["1", "2", "3"]) == ["1", "2"]
-    with pytest.raises(UsageError, match=r"3 is the newest release.*give \.\.3"):
+    with pytest.raises(UsageError, match=r"3 is the newest release.*use \.\.3"):
         select_releases("3..", ["1", "2", "3"])
-    with pytest.raises(UsageError, match="there is no release"):
+    with pytest.raises(UsageError, match="unknown release"):
         select_releases("3..", [])
 
 
@@ -195,11 +195,11 @@ def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
 
 def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path) -> None:
     assert "onethrone shrink" in run_with_a_put(tmp_path, workload="checks.py:Puts")
-    assert "only your test can repeat it):\n  onethrone check" in run_with_a_put(tmp_path)
-    with pytest.raises(UsageError, match="shrink cannot repeat those"):
+    assert "only your test can reproduce this run):\n  onethrone check" in run_with_a_put(tmp_path)
+    with pytest.raises(UsageError, match="shrink cannot repeat"):
         onethrone.main(["shrink", str(tmp_path)], standalone_mode=False)
     releases = ["--system", "pysyncobj", "--versions", "0.3.14,0.3.17", "--hosts", "lab:3", "--trust"]
-    with pytest.raises(UsageError, match="bisect cannot repeat those"):
+    with pytest.raises(UsageError, match="bisect cannot repeat"):
         onethrone.main(["bisect", str(tmp_path), *releases], standalone_mode=False)
 
 

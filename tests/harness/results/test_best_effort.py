@@ -39,14 +39,14 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("command", "target", "error", "code", "warning"),
     [
-        (ONE, REPORT, KeyError("x"), 1, "the report cannot be written: KeyError"),
-        ("shrink RUN --runs 3 --jobs 1", REPORT, KeyError("x"), 0, "the report cannot be written"),
+        (ONE, REPORT, KeyError("x"), 1, "cannot write the report: KeyError"),
+        ("shrink RUN --runs 3 --jobs 1", REPORT, KeyError("x"), 0, "cannot write the report"),
         (
             "shrink RUN --runs 3 --jobs 1",
             "onethrone.harness.shrink.run.explanation_of",
             KeyError("x"),
             0,
-            "the story",
+            "cannot write the explanation",
         ),
     ],
 )
@@ -66,7 +66,7 @@ def test_a_command_keeps_its_verdict_and_warns(
         main([*command.replace("RUN", str(run)).split(), "--results", str(tmp_path)])
     out, err = capsys.readouterr()
     assert result.value.code == code, err
-    assert "broken" in out or "Invalid" in out
+    assert "broken" in out or "FAILED" in out
     assert any(line.startswith("onethrone: warning: ") and warning in line for line in err.splitlines()), err
     assert json.loads(next(tmp_path.glob("*/2*/results.json")).read_text())["valid"] is False
     assert target != REPORT or "report.html" not in out
@@ -82,7 +82,7 @@ def test_a_run_on_hosts_keeps_its_verdict_without_a_report(
     assert (outcome.exit_code, outcome.to_json()["report"]) == (1, None)
     assert outcome.summary.splitlines()[-1] == str(tmp_path)
     assert json.loads(folder.verdict.read_text())["valid"] is False
-    assert "the report cannot be written" in capsys.readouterr().err
+    assert "cannot write the report" in capsys.readouterr().err
 
 
 def test_check_prints_the_verdict_without_its_details(
@@ -92,5 +92,5 @@ def test_check_prints_the_verdict_without_its_details(
     with pytest.raises(SystemExit, match=r"^1$"):
         main(["check", "-v", str(VIOLATED)])
     out, err = capsys.readouterr()
-    assert out.startswith("Invalid: ")
-    assert "details cannot be shown" in err
+    assert out.startswith("FAILED: ")
+    assert "cannot show the details" in err

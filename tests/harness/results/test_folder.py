@@ -49,7 +49,7 @@ def test_a_name_that_would_leave_the_results_folder_is_refused(tmp_path: Path, n
 
 def test_results_that_cannot_be_written_are_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(UsageError, match="choose another --results"):
+    with pytest.raises(UsageError, match="choose another folder with --results"):
         folder.create(tmp_path / "file", "night")
 
 

@@ -17,20 +17,20 @@ from onethrone.harness.results.recorder import Recorder
     ("reports", "expected"),
     [
         ([], "n1 was never started"),
-        ([("started", {"pid": 1})], "n1 has reported nothing"),
+        ([("started", {"pid": 1})], "n1 has reported no state"),
         ([("started", {}), ("state", {"role": "LOOKING", "phase": "election"})], "n1 is LOOKING"),
-        ([("started", {}), ("state", {"role": "FOLLOWING", "phase": "discovery"})], "n1 is in discovery"),
+        ([("started", {}), ("state", {"role": "FOLLOWING", "phase": "discovery"})], "n1 is in phase discovery"),
         (
             [("started", {}), ("state", {"role": "FOLLOWING", "phase": "broadcast", "leader": 3})],
             "n1 follows server 3",
         ),
-        ([("started", {}), ("state", {"role": "FOLLOWING"})], "n1 follows a leader that it does not name"),
+        ([("started", {}), ("state", {"role": "FOLLOWING"})], "n1 follows an unnamed leader"),
         (
             [("started", {}), ("state", {"role": "FOLLOWING", "leader": None, "stranger": "b71f"})],
-            "n1 follows 'b71f', which is none of the servers",
+            "n1 follows 'b71f', which is not one of the servers",
         ),
-        ([("started", {}), ("state", {"role": "LEADING", "phase": "broadcast"})], "n1 leads"),
-        ([("started", {}), ("stopped", {"how": "exit", "code": 254})], "n1 does not run (exit 254)"),
+        ([("started", {}), ("state", {"role": "LEADING", "phase": "broadcast"})], "n1 is the leader"),
+        ([("started", {}), ("stopped", {"how": "exit", "code": 254})], "n1 is not running (exit 254)"),
     ],
 )
 def test_what_a_server_is_by_its_last_report_is_described(
@@ -89,7 +89,7 @@ def test_a_group_of_which_a_member_has_said_nothing_is_named(tmp_path: Path) -> 
     for group, members in (("q1", ["n2"]), ("q2", ["n1", "n2"]), ("q3", ["n1", "n2"])):
         monitor.add_group(group, members)
     monitor.report("n1", "state", {"role": "LEADING", "group": "q3"}, controller_ns=record.origin_ns)
-    assert monitor.describe(["n1"]) == "n1 has reported nothing on 1 group (the first is q2)"
+    assert monitor.describe(["n1"]) == "n1 has reported no state for 1 group (the first is q2)"
     record.close()
 
 

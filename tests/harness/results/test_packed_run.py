@@ -82,9 +82,9 @@ def test_pack_names_the_uploads_that_stay_behind(run: Path, tmp_path: Path, caps
     (run / "history.jsonl").write_text("\n".join([json.dumps(op), *others]))
     assert onethrone("pack", run, "--out", tmp_path / "a.zip") == 0
     assert capsys.readouterr().err.splitlines() == [
-        "onethrone: the pack does not include /build/thingd; send that separately",
+        "onethrone: the pack does not include /build/thingd; send it separately",
         "onethrone: nothing was masked; check the run's logs and files for secrets before you share it",
-        "onethrone: its receiver runs it with: onethrone run --schedule a.zip",
+        "onethrone: the recipient can run it with: onethrone run --schedule a.zip",
     ]
 
 
@@ -95,7 +95,7 @@ def test_a_folder_that_is_something_else_is_never_touched(
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "mine").write_text("mine")
     assert onethrone("check", file) == 254
-    assert "is there already, and is something else" in capsys.readouterr().err
+    assert "already exists" in capsys.readouterr().err
     assert files_of(tmp_path / "a") == {"mine": b"mine"}
 
 
@@ -133,17 +133,17 @@ def without_checksums(file: Path) -> None:
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        (with_member("../outside"), "is not the name of a file in a run"),
-        (with_member("/etc/outside"), "is not the name of a file in a run"),
-        (with_member("n1/../../outside"), "is not the name of a file in a run"),
-        (with_member("n1/\x1b[2J"), "is not the name of a file in a run"),
+        (with_member("../outside"), "is not a valid file name"),
+        (with_member("/etc/outside"), "is not a valid file name"),
+        (with_member("n1/../../outside"), "is not a valid file name"),
+        (with_member("n1/\x1b[2J"), "is not a valid file name"),
         (with_member("link", b"/etc/passwd", stat.S_IFLNK | 0o777), "is a link"),
-        (with_member("slow", method=zipfile.ZIP_LZMA), "is compressed by another method"),
-        (with_member("more"), "its files are not those of its SHA256SUMS"),
-        (with_member("bomb", bytes(packed.SMALL_BYTES)), "would unpack to far more than a run has"),
-        (with_a_changed_byte, "damaged"),
-        (cut, "damaged"),
-        (without_checksums, "it has no SHA256SUMS"),
+        (with_member("slow", method=zipfile.ZIP_LZMA), "unsupported compression"),
+        (with_member("more"), "do not match its SHA256SUMS"),
+        (with_member("bomb", bytes(packed.SMALL_BYTES)), "far more data"),
+        (with_a_changed_byte, "corrupted"),
+        (cut, "corrupted"),
+        (without_checksums, "has no SHA256SUMS"),
     ],
 )
 def test_a_hostile_archive_is_refused_in_one_sentence_and_leaves_nothing(

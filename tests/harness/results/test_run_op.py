@@ -99,7 +99,7 @@ def test_only_our_own_server_reports_completely_and_the_slowest_boot_counts(
 def test_what_a_system_does_not_guarantee_is_not_checked_and_the_reason_stands_beside_it() -> None:
     value = run_value("x", 0, ZooKeeper(ZooKeeperSettings(), THREE), THREE)
     assert value["unjudged"] == ["evidence"]
-    assert "which epoch" in value["why"]["evidence"]
+    assert "does not log the epoch" in value["why"]["evidence"]
 
 
 def test_without_clients_durability_is_not_checked() -> None:
@@ -110,10 +110,10 @@ def test_without_clients_durability_is_not_checked() -> None:
     ]
     value = run_value("x", 0, system, THREE)
     assert value["unjudged"] == ["stepping-down", "durability", "availability", "catch-up"]
-    assert value["why"]["durability"] == "bare has no client that could write and read"
+    assert value["why"]["durability"] == "Onethrone has no read/write client for bare"
     assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 0.5}
 
 
 def test_a_system_that_states_no_deadline_is_refused() -> None:
-    with pytest.raises(UsageError, match="bare states no bound for convergence"):
+    with pytest.raises(UsageError, match="bare declares no deadline for convergence"):
         run_value("x", 0, WithoutGuarantees(ZooKeeperSettings(), THREE), THREE)

@@ -87,7 +87,7 @@ def test_a_server_that_comes_back_by_itself_is_killed_again_while_it_has_to_be_d
 def test_a_server_that_somebody_starts_after_our_start_failed_is_not_killed_again(host: Ensemble, server: int) -> None:
     host.ask("n1", "attach", server=definition(host, server, start=["false"]))
     host.ask("n1", "kill", fault="f1")
-    assert "does not start again" in host.refused("n1", "undo", fault="f1")
+    assert "failed to restart" in host.refused("n1", "undo", fault="f1")
     host.sh("n1", START[2])
     came = pid_of(host)
     wait_for(lambda: host.ask("n1", "status")["servers"]["server"]["pid"] == came, "the injector has found it")
@@ -119,7 +119,7 @@ def test_a_server_that_nobody_can_start_again_is_not_killed(host: Ensemble, serv
 
 
 def test_another_program_under_the_number_in_a_pid_file_is_not_the_server(host: Ensemble, server: int) -> None:
-    assert "theirs does not run" in host.refused("n1", "attach", server=definition(host, 1, program="/usr/bin/other"))
+    assert "theirs is not running" in host.refused("n1", "attach", server=definition(host, 1, program="/usr/bin/other"))
 
 
 def test_a_warning_of_the_container_engine_does_not_hide_the_server(host: Ensemble, server: int) -> None:

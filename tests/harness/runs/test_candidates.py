@@ -137,10 +137,10 @@ def test_candidates_that_all_work_from_the_start_stop_the_run_and_builds_are_sen
 @pytest.mark.parametrize(
     ("start", "boot_s", "expected"),
     [
-        ("echo no config; exit 3", 600, ["each one ended 3 times", "exit code 3", "| no config"]),
-        ("true; nowhere", 600, ["cannot be run", "nowhere: not found"]),
-        ("sleep 1000", 3, ["no candidate acted within 3 s", "printed nothing"]),
-        (f"[ {{index}} = 0 ] || sleep 1000; {WORK_LOOP.replace('ACT', 'INFO ACT')}", 600, ["does not stand alone"]),
+        ("echo no config; exit 3", 600, ["each candidate exited 3 times", "exit code 3", "| no config"]),
+        ("true; nowhere", 600, ["cannot run", "nowhere: not found"]),
+        ("sleep 1000", 3, ["no candidate reported working as leader within 3 s", "printed nothing"]),
+        (f"[ {{index}} = 0 ] || sleep 1000; {WORK_LOOP.replace('ACT', 'INFO ACT')}", 600, ["on a line of its own"]),
         (f"[ {{index}} = 0 ] || sleep 1000; {WORK_LOOP.replace('ACT', 'acting')}", 600, ["resemble ACT", "| acting"]),
         ("while :; do yes ACT | head -1000; sleep 1; done", 600, ["buffered"]),
     ],
@@ -159,5 +159,5 @@ def test_a_check_kills_the_working_candidate_and_measures_the_failover(tmp_path:
     result = onethrone("system", "check", EXAMPLES / "kazoo.toml", "--hosts", "lab:3", "--results", tmp_path, "--json")
     assert result.returncode == 0, result.stdout + result.stderr
     findings = {finding["subject"]: finding for finding in json.loads(result.stdout)["findings"]}
-    assert findings["takeover after a kill"]["level"] == "ok"
+    assert findings["failover after a kill"]["level"] == "ok"
     assert all("token" in findings[host]["message"] for host in ("n2", "n3"))

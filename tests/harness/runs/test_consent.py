@@ -24,15 +24,16 @@ THEIRS = HostsPlan(names=("n1", "n2", "n3"))
 def test_hosts_that_nobody_allowed_are_named_with_both_ways_to_allow_them() -> None:
     with pytest.raises(UsageError) as refused:
         consent.check(HostsPlan(names=("n1", "n2", "n3"), allowed=("n2",)))
-    assert refused.value.message == "hosts: faults would hit n1 and n3, which Onethrone did not make"
+    assert refused.value.message == "hosts: refusing to inject faults on n1 and n3, which Onethrone did not create"
     assert refused.value.remedy == (
-        'If you may break them, add --yes-i-own-these-hosts, or write allowed = ["n1", "n3"] under [hosts] in the plan.'
+        "If you are allowed to break these hosts, add --yes-i-own-these-hosts, "
+        'or set allowed = ["n1", "n3"] under [hosts] in the plan.'
     )
 
 
 def test_nobody_gets_hosts_for_a_run_without_consent() -> None:
     with (
-        pytest.raises(UsageError, match="which Onethrone did not make"),
+        pytest.raises(UsageError, match="which Onethrone did not create"),
         open_cluster(Plan(hosts=THEIRS), Progress(quiet=True)),
     ):
         pass
@@ -55,7 +56,7 @@ def test_a_campaign_names_the_forbidden_hosts_of_all_its_ensembles_at_once() -> 
     plan = CampaignPlan(hosts=HostsSection(ensembles=("a,b,c", "c,d,e"), allowed=("a",)))
     with pytest.raises(UsageError) as refused:
         host_check.check(plan, lambda text: None)
-    assert refused.value.message == "hosts: faults would hit b, c, d and e, which Onethrone did not make"
+    assert refused.value.message == "hosts: refusing to inject faults on b, c, d and e, which Onethrone did not create"
     assert refused.value.remedy.count("allowed = ") == 1
 
 
@@ -83,8 +84,8 @@ def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
 @pytest.mark.parametrize(
     ("argv", "expected"),
     [
-        (["failover", "--faults", "kill,isolate", "--never", "n2"], "--faults: isolate: n2 may never be hit"),
-        (["failover", "--faults", "halves", "--hosts", "lab:5", "--max-down", "1"], "at most 1 server may be"),
+        (["failover", "--faults", "kill,isolate", "--never", "n2"], "--faults: isolate: `never` protects n2"),
+        (["failover", "--faults", "halves", "--hosts", "lab:5", "--max-down", "1"], "max_down is 1"),
         (["campaign", "--system", "etcd", "--never", "n9"], "never: n9 is not one of the hosts"),
     ],
 )
@@ -104,7 +105,7 @@ def test_a_dry_run_needs_no_consent_and_names_each_host_and_fault(capsys: pytest
     output = capsys.readouterr().out
     assert not result.value.code
     assert [line for line in output.splitlines() if line.startswith("n")] == ["n1:", "n2:", "n3:"]
-    assert "no fault does anything here (--never)" in output
+    assert "is excluded from all faults (--never)" in output
     with pytest.raises(SystemExit):
         main([*argv, "--json"])
     schedule = schedules.parse(capsys.readouterr().out)
@@ -126,7 +127,7 @@ def test_a_given_schedule_that_breaks_the_limits_is_refused_with_each_fault(
     with pytest.raises(SystemExit) as result:
         main(["run", *argv, "--results", str(tmp_path / "results")])
     assert result.value.code == 254
-    assert "s.json: f1: n1, n2 and n3 would be broken at the same time, and at most 2 servers may be" in (
+    assert "s.json: f1: n1, n2 and n3 would be down or degraded at the same time, but max_down is 2" in (
         capsys.readouterr().err
     )
     assert not (tmp_path / "results").exists()

@@ -37,7 +37,7 @@ def test_a_workload_runs_through_a_failover_and_its_guarantee_reads_the_final_li
     lines = [json.loads(line) for line in (run / "history.jsonl").read_text().splitlines()]
     next(op for op in lines if (op["f"], op["type"]) == ("own:list", "ok"))["value"] = []
     (run / "history.jsonl").write_text("".join(f"{json.dumps(op)}\n" for op in lines))
-    assert "Your promise no-put-is-lost was broken" in onethrone("check", run).stdout
+    assert "Your guarantee no-put-is-lost was violated" in onethrone("check", run).stdout
 
 
 def one_kill(folder: Path) -> Path:

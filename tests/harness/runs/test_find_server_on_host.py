@@ -83,18 +83,18 @@ def test_a_server_is_found_by_its_pid_file_with_the_ports_of_its_children(
     (tmp_path / "log").touch()
     result = find({"pid_file": str(tmp_path / "pid"), "log": str(tmp_path / "log")})
     assert (result["pid"], result["listens"]) == (pid, [port])
-    assert "nobody said how" in result["no_start"]
+    assert "no command to restart" in result["no_start"]
 
 
 @pytest.mark.parametrize(
     ("content", "output"),
     [
-        ("", "holds '', which is not a process"),
-        ("1", "holds '1', which is not a process"),
-        ("-1", "which is not a process"),
-        ("rm -rf /", "which is not a process"),
-        ("9" * 3000, "which does not run"),
-        ("4194304", "names process 4194304, which does not run"),
+        ("", "contains '', which is not a valid process ID"),
+        ("1", "contains '1', which is not a valid process ID"),
+        ("-1", "which is not a valid process ID"),
+        ("rm -rf /", "which is not a valid process ID"),
+        ("9" * 3000, "which is not running"),
+        ("4194304", "refers to process 4194304, which is not running"),
     ],
 )
 def test_a_pid_file_that_lies_is_refused(tmp_path: Path, content: str, output: str) -> None:
@@ -112,10 +112,10 @@ def test_a_pid_file_that_is_no_file_is_not_waited_for(tmp_path: Path) -> None:
 def test_a_unit_that_is_restarted_again_and_again_is_refused(systemd: Callable[[str], None]) -> None:
     systemd(shown(ActiveState="activating", SubState="auto-restart", MainPID="0", NRestarts="7"))
     assert why(unit="x.service") == (
-        "x.service does not run: it is activating (auto-restart), and was restarted 7 times"
+        "x.service is not running: it is activating (auto-restart), and was restarted 7 times"
     )
     systemd(shown(MainPID="$$"))  # another process each time
-    assert why(unit="x.service") == "x.service was restarted just now: it does not run steadily"
+    assert why(unit="x.service") == "x.service is unstable: it has just restarted"
 
 
 def test_a_unit_that_is_not_there_and_a_systemd_that_hangs_are_named(
@@ -126,15 +126,15 @@ def test_a_unit_that_is_not_there_and_a_systemd_that_hangs_are_named(
     monkeypatch.setattr(find_server_on_host, "DEADLINE_S", 0.2)
     systemd("exec sleep 60")
     began = time.monotonic()
-    assert why(unit="x.service") == "systemd does not answer, so x.service cannot be found"
+    assert why(unit="x.service") == "cannot find x.service, because systemd does not respond"
     assert time.monotonic() - began < 30
 
 
 def test_a_unit_that_cannot_be_started_again_is_known_before_it_is_killed(systemd: Callable[[str], None]) -> None:
     systemd(shown(MainPID=str(os.getpid()), Transient="yes"))
-    assert find({"unit": "x.service"})["no_start"] == "x.service is a transient unit, which is gone when it stops"
+    assert find({"unit": "x.service"})["no_start"] == "x.service is a transient unit, which disappears when it stops"
     systemd(shown(MainPID=str(os.getpid()), RefuseManualStop="yes"))
-    assert find({"unit": "x.service"})["no_start"] == "x.service may not be started or stopped by hand"
+    assert find({"unit": "x.service"})["no_start"] == "x.service does not allow manual starts or stops"
 
 
 def test_a_container_is_asked_for_at_the_engine_that_has_it(program: Callable[[str, str], None]) -> None:
@@ -142,11 +142,11 @@ def test_a_container_is_asked_for_at_the_engine_that_has_it(program: Callable[[s
     program("podman", f'[ "$4" = zk ] && echo {os.getpid()} false')
     result = find({"container": "zk"})
     assert (result["pid"], result["start"], result["no_start"]) == (os.getpid(), ["podman", "start", "zk"], "")
-    assert why(container="other") == "neither docker nor podman has a container other"
+    assert why(container="other") == "neither docker nor podman has a container named other"
     program("podman", f"echo {os.getpid()} true")
-    assert "removed when it ends (--rm)" in find({"container": "zk"})["no_start"]
+    assert "removed when it stops (--rm)" in find({"container": "zk"})["no_start"]
     program("podman", "echo 0 false")
-    assert why(container="zk") == "the container zk does not run"
+    assert why(container="zk") == "the container zk is not running"
 
 
 def test_the_log_of_a_container_is_followed_through_its_restarts(

@@ -55,7 +55,8 @@ def test_a_run_that_cannot_begin_is_refused_in_one_sentence_and_leaves_no_folder
     result = onethrone("run", "--hosts", "lab:3", "--time-limit", "40", "--results", results)
     assert result.returncode in (254, 255)
     assert "No space left on device" in result.stderr
-    assert "harness failed" not in result.stderr
+    assert "internal error" not in result.stderr
+    assert "could not finish the run" not in result.stderr
     assert str(results) in result.stderr
     assert not list(results.glob("onethrone/*"))
 
@@ -75,8 +76,8 @@ def test_a_run_whose_disk_fills_up_is_checked_by_what_was_recorded_and_leaves_cl
             assert "onethrone" not in on_host(lab, host, "nft list tables")
             assert onethrone_processes(lab, host) == []
     assert result.returncode == 255, result
-    assert "history.jsonl: the history cannot be written: No space left on device" in result.stderr
-    assert "Unknown: " in result.stdout + result.stderr
+    assert "history.jsonl: cannot write the history: No space left on device" in result.stderr
+    assert "INCONCLUSIVE: " in result.stdout + result.stderr
     assert "OSError" not in result.stderr
     assert "Traceback" not in result.stderr
     (folder,) = (path for path in (results / "onethrone").iterdir() if not path.is_symlink())
@@ -92,5 +93,5 @@ def test_a_verdict_that_cannot_be_written_is_said_and_not_left_half_written(disk
     fill(location)
     with pytest.raises(HarnessError) as raised:
         write_verdict(folder, Progress(quiet=True))
-    assert "No space left on device; it is: " in str(raised.value)
+    assert "No space left on device. The verdict was: " in str(raised.value)
     assert os.listdir(folder.path) == ["history.jsonl"]

@@ -257,26 +257,30 @@ def test_the_progress_says_who_works(world: World) -> None:
     world.work_spans = {"a": (0, 3), "b": (1, FOREVER)}
     world.until(2)
     assert world.monitor.view().working == ("b", "a")
-    assert world.monitor.describe(HOSTS) == "s leads, a acts, b acts, c runs, and does not act"
+    assert (
+        world.monitor.describe(HOSTS)
+        == "s is the leader, a is working as leader, b is working as leader, c is running but not working as leader"
+    )
     world.until(3)
     world.report("a", "stopped", how="exit", code=1)
     world.monitor.saw_work("a")  # a line that came late
     world.until(4)
     assert world.progress.lines == [
-        "s serves as the store", "a acts", "b acts", "a and b both act", "a exited with code 1", "only b acts",
+        "s is serving as the lock service", "a is working as leader", "b is working as leader",
+        "a and b are both working as leader", "a exited with code 1", "only b is working as leader now",
     ]  # fmt: skip
     assert (world.monitor.working(), world.monitor.absent()) == (("b",), {"a"})
 
 
 def test_the_progress_does_not_call_the_store_a_leader(world: World) -> None:
     world.report("s", "state", role="LOOKING")
-    assert world.progress.lines[-1] == "s stopped serving as the store"
+    assert world.progress.lines[-1] == "s stopped serving as the lock service"
 
 
 def test_a_prompt_handover_is_no_overlap(world: World) -> None:
     world.work_spans = {"a": (0, 1), "b": (1.2, FOREVER)}
     world.until(4)
-    assert world.progress.lines[1:] == ["a acts", "b acts"]
+    assert world.progress.lines[1:] == ["a is working as leader", "b is working as leader"]
     assert world.monitor.view().waiting == ("c", "a")
 
 
@@ -339,7 +343,7 @@ def test_only_the_next_fault_waits_for_a_candidate_that_is_not_ready(
     for answer in answers:
         world.report("b", "ready", ready=answer)
     assert world.wait() == ("converged", end_s)
-    assert ("`ready` still fails on b; going on" in world.progress.lines) is (end_s == LEASE.failover_deadline_s)
+    assert ("`ready` still fails on b; continuing" in world.progress.lines) is (end_s == LEASE.failover_deadline_s)
 
 
 @pytest.mark.parametrize(("new_begins_s", "late_s"), [(2.5, []), (7, [4, 7]), (FOREVER, [4, 9])])

@@ -118,7 +118,7 @@ def test_a_server_that_does_not_start_again_ends_the_faults_and_is_named_until_i
     with Remote("n1", lab.ssh_config) as remote:
         assert "is down" in "".join(clean(remote, STATE_DIRECTORY)["stuck"].values())
         serve = f"python3 {STATE_DIRECTORY}/toy-*/injector/*.pyz serve --dir {STATE_DIRECTORY}/next/injector 2>&1"
-        assert "an earlier run left this host broken" in remote.run(serve, check=False).text
+        assert "an earlier run left faults on this host" in remote.run(serve, check=False).text
         remote.run(START)
         wait_until_ready(lab, "n1")
         result = clean(remote, STATE_DIRECTORY)

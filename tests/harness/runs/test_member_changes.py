@@ -152,8 +152,8 @@ def test_the_progress_says_what_is_awaited_and_who_replaces_whom(
 ) -> None:
     Servers(tmp_path).run(fault("replace", "leader"), fault("remove", "n2", 0.001, id="f2", removed="returns"))
     lines = capsys.readouterr().err
-    assert lines.index("f1.1 n4 is being added as a voter") < lines.index("f1.1 n4 is added as a voter")
-    assert "f1 replace-member of n1 (leader) by n4: the voters are now n2, n3 and n4" in lines
+    assert lines.index("f1.1 n4 is being added as a voter") < lines.index("f1.1 n4 was added as a voter")
+    assert "f1 replace-member on n1 (leader) with n4: the voters are now n2, n3 and n4" in lines
     assert "f2 remove-member: n2 returns with its old data" in lines
 
 
@@ -265,9 +265,9 @@ def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("options", "change", "error"),
     [
-        ({"system": "nats"}, {}, "nats elects a leader for each group"),
-        ({"system": "onethrone"}, {}, "onethrone does not say how its members change"),
-        ({"system": "pysyncobj"}, {"join": "learner"}, "no server joins pysyncobj as a learner"),
+        ({"system": "nats"}, {}, "nats elects a leader per group"),
+        ({"system": "onethrone"}, {}, "no membership commands are defined for onethrone"),
+        ({"system": "pysyncobj"}, {"join": "learner"}, "a server cannot join pysyncobj as a learner"),
     ],
 )
 def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: Any, error: str) -> None:
@@ -280,7 +280,7 @@ def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: A
 def test_the_members_of_an_attached_cluster_never_change(options: Any, tmp_path: Path) -> None:
     path = tmp_path / "plan.toml"
     path.write_text('system = "etcd"\nattach.unit = "etcd.service"\nhosts.names = ["a", "b", "c", "d"]\n')
-    with pytest.raises(UsageError, match="its members are never changed"):
+    with pytest.raises(UsageError, match="never changes the membership"):
         onethrone.run(plan=path, yes_i_own_these_hosts=True, results=tmp_path, **options)
 
 

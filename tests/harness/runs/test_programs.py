@@ -92,7 +92,7 @@ def test_one_error_names_what_each_host_cannot_run(lab: Lab, remotes: dict[str, 
         install(path, remotes)
     first, second, third, fourth = refusal.value.message.splitlines()
     assert first == "n1, n2: nothingd is not installed"
-    assert second == "n1, n2: the user nobody may not run /root/tool"
+    assert second == "n1, n2: the user nobody is not allowed to run /root/tool"
     assert third.startswith("n1, n2: thingd was built for ")
     assert fourth == "n2: /tmp/thingd is not installed"
     assert "apt-get install nothing-server" in refusal.value.remedy
@@ -127,7 +127,7 @@ def test_uploaded_releases_are_mixed_recorded_and_bisected(tmp_path: Path) -> No
     write_toy(tmp_path, {"1.2": CORRECT + "# fixed\n"})
     result = onethrone("run", "--schedule", run, *results)
     assert_passed_unless_starved(result, tmp_path / "results")
-    assert result.stderr.count("thingd is not the build that the original run had") == 1
+    assert result.stderr.count("thingd is a different build") == 1
 
     result = onethrone("bisect", run, "--system", path, "--versions", "1.1,1.3", "--runs", "1", "--json", *results)
     bisection = json.loads(result.stdout)

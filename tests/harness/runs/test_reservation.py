@@ -24,7 +24,7 @@ def state_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_one_host_in_common_is_enough_to_wait_and_giving_up_releases_the_others(tmp_path: Path) -> None:
     with reserved(existing("b", "c"), print, 1):
-        with pytest.raises(HarnessError, match="still uses b after 0 s"), reserved(existing("b", "a"), print, 2, 0):
+        with pytest.raises(HarnessError, match="still using b after 0 s"), reserved(existing("b", "a"), print, 2, 0):
             pass
         with reserved(existing("a"), print, 2, 0), reserved(existing("b", config="other"), print, 2, 0):
             pass
@@ -45,7 +45,7 @@ def test_a_cluster_says_that_it_waits_and_begins_when_the_hosts_are_free() -> No
 
     with ThreadPoolExecutor() as pool, reserved(existing("a"), print, 1):
         pool.submit(second)
-        assert events.get(timeout=120) == "waiting for a: another cluster uses it"
+        assert events.get(timeout=120) == "waiting for a, which another cluster is using"
     assert [events.get() for _ in range(events.qsize())][-1] == "began"
 
 

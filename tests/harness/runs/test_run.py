@@ -43,9 +43,9 @@ def minute(tmp_path_factory: pytest.TempPathFactory) -> Path:
     results = tmp_path_factory.mktemp("results")
     finished = onethrone("run", "--hosts", "lab:5", "--time-limit", "60", "--seed", "7", "--results", results)
     assert finished.returncode == 0, finished.stdout + finished.stderr
-    assert finished.stdout.startswith("Valid")
+    assert finished.stdout.startswith("PASSED")
     assert next(iter(read(latest_run(results)))).value["default_faults"] is True
-    assert "leads epoch" in finished.stderr  # progress is visible
+    assert "became leader in epoch" in finished.stderr  # progress is visible
     return latest_run(results)
 
 
@@ -190,7 +190,7 @@ def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: P
         "--schedule", tmp_path / "bad.json",
     )  # fmt: skip
     assert finished.returncode == 254, finished.stderr
-    assert "bad.json: this is not JSON" in finished.stderr
+    assert "bad.json: cannot read the schedule: invalid JSON" in finished.stderr
     assert not (tmp_path / "results").exists()
 
 

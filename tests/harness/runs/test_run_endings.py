@@ -65,19 +65,19 @@ LOSSY = {host: {"sent": 10, "received": 9} for host in ("n1", "n2", "n3")}
 ENDINGS = {
     "passed": Ending([], "passed", 0, "had one leader"),
     "failed": Ending([two_leaders], "failed", 1, "unique-leader"),
-    "no leader": Ending([no_leader], "inconclusive", 2, "no leader was ever established"),
-    "no fault": Ending([without("kill", "partition", "stopped")], "inconclusive", 2, "no fault was verified"),
+    "no leader": Ending([no_leader], "inconclusive", 2, "no leader was ever elected"),
+    "no fault": Ending([without("kill", "partition", "stopped")], "inconclusive", 2, "no fault was confirmed"),
     "no write": Ending([without("create", "read-all")], "inconclusive", 2, "acknowledged"),
     "no final read": Ending([without("read-all")], "inconclusive", 2, "durability"),
     "no recovery phase": Ending([lambda builder: builder.drop("phase", at=5.0)], "inconclusive", 2, "convergence"),
     "nothing is judged": Ending(
-        [stated(unjudged=list(catalog.guarantees_of(AMONG_SERVERS)))], "inconclusive", 2, "no promise is judged"
+        [stated(unjudged=list(catalog.guarantees_of(AMONG_SERVERS)))], "inconclusive", 2, "no guarantee is enforced"
     ),
-    "events are missing": Ending([ended(streams=LOSSY)], "inconclusive", 2, "10 events and 9 arrived"),
-    "events are not counted": Ending([ended(streams={})], "inconclusive", 2, "how many events"),
+    "events are missing": Ending([ended(streams=LOSSY)], "inconclusive", 2, "10 events but 9 arrived"),
+    "events are not counted": Ending([ended(streams={})], "inconclusive", 2, "number of events"),
     "hindered": Ending([ended(hindered={"n1": "n1 cannot reach n2"})], "inconclusive", 2, "n1 cannot reach n2"),
     "incomplete": Ending([EARLY], "inconclusive", 2, "ended early"),
-    "cut off": Ending([without("end")], "inconclusive", 255, "cut off", FAILED),
+    "cut off": Ending([without("end")], "inconclusive", 255, "truncated", FAILED),
     "the harness failed": Ending([EARLY], "inconclusive", 255, "ended early", FAILED),
     "failed after a violation": Ending([two_leaders, EARLY], "failed", 1, "unique-leader", FAILED),
     "failed after the last op": Ending([], "inconclusive", 255, "no host is left", FAILED),
@@ -121,7 +121,7 @@ def test_every_output_of_a_run_gives_the_same_verdict(
     assert ending.says in sentence
     lines: dict[object, list[str]] = {
         None: [],
-        FAILED: ["The harness failed: no host is left"],
+        FAILED: ["Onethrone could not finish the run: no host is left"],
         CTRL_C: ["Interrupted by SIGINT."],
     }
     assert failure == lines[ending.error]
@@ -166,13 +166,13 @@ def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_teste
     printed = [command(capsys, *words)[1] for words in (("check", run, "-v"), ("report", run, "--to", "md"))]
     for output in (out, *printed, junit.read_text(), summary.read_text()):
         assert "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms." in output
-        assert "Not supported here: the fault delay" in output
+        assert "Not supported here: the delay fault" in output
     first_screen = (run / "report.html").read_text().partition('<section id="timeline"')[0]
-    for words in (">630 ms</a></dd>", ">610 ms</a></dd>", "Not supported here: the fault delay."):
+    for words in (">630 ms</a></dd>", ">610 ms</a></dd>", "Not supported here: the delay fault."):
         assert words in first_screen
 
 
-CLAUSES = {"unique-leader": "one leader each", "convergence": "within the bound", "durability": "was lost"}
+CLAUSES = {"unique-leader": "one leader each", "convergence": "within the deadline", "durability": "was lost"}
 
 
 @pytest.mark.parametrize("unchecked", CLAUSES)
@@ -181,8 +181,8 @@ def test_a_summary_does_not_claim_what_was_not_checked(
 ) -> None:
     forge(monkeypatch, [stated(unjudged=[unchecked])])
     brief = command(capsys, *RUN, tmp_path)[1]
-    gap = {"unique-leader": "two leaders", "convergence": "a failover", "durability": "lost writes"}[unchecked]
-    assert f"Not tested  {gap}: " in brief
+    gap = {"unique-leader": "two leaders", "convergence": "failover", "durability": "lost writes"}[unchecked]
+    assert f"Not tested  {gap} (" in brief
     assert ("none lost" in brief) is (unchecked != "durability")
     code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     assert code == 0

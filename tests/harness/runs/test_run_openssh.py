@@ -54,7 +54,7 @@ def test_a_run_holds_one_master_per_host_and_leaves_none(tmp_path: Path) -> None
             run.kill()
             run.wait()
         assert run.returncode == 0, output
-        assert output.startswith("Valid: ")
+        assert output.startswith("PASSED: ")
         # While hosts are checked there are more: those on which sessions are counted, and `ssh` before it runs a proxy.
         del seen[""]  # on a busy machine, to make the lab may take longer than the run
         assert seen.most_common(1)[0][0] == " ".join(HOSTS)

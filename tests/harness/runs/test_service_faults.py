@@ -24,8 +24,11 @@ TOY = ROOT / "tests/toys/primary.toml"
 @pytest.mark.parametrize(
     ("fault", "problem"),
     [
-        ({"type": "kill", "targets": "lock4"}, "a target may also be a name: lock1, lock2, lock3, proxy"),
-        ({"type": "new-address", "targets": "proxy"}, "can only hit a server, not a service"),
+        (
+            {"type": "kill", "targets": "lock4"},
+            "you can also target these services by name: lock1, lock2, lock3, proxy",
+        ),
+        ({"type": "new-address", "targets": "proxy"}, "can only target a server"),
         ({"type": "kill", "targets": "leader", "when": {"event": "elected", "server": "voter"}}, "only servers report"),
     ],
 )
@@ -39,7 +42,11 @@ def test_what_no_service_can_have_is_refused(
 
 @pytest.mark.parametrize(
     ("system", "problem"),
-    [(str(TOY), ""), ("redis-sentinel", "no standing leader"), ("redis-sentinel/via=sentinal", "via: needs Sentinel")],
+    [
+        (str(TOY), ""),
+        ("redis-sentinel", "no permanent leader"),
+        ("redis-sentinel/via=sentinal", "via: must be Sentinel"),
+    ],
     ids=["store", "sentinels", "via"],
 )
 def test_a_store_has_a_leader_and_sentinels_have_none(

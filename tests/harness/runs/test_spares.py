@@ -72,11 +72,14 @@ def test_a_run_gets_the_spares_that_its_schedule_needs(
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ({"hosts": "a,b,c,d", "schedule": [ADD, ADD]}, "needs 2 spare hosts besides 3 members, and there are 4 hosts"),
-        ({"hosts": "a,b,c", "spares": 3}, "no member is left"),
-        ({"hosts": "a,b,c,d", "spares": 2}, "2 servers have a vote, besides 2 spare hosts"),
-        ({"hosts": "lab:3", "spares": 1, "system": "onethrone"}, "no server could join: onethrone does not say"),
-        ({"hosts": "lab:49", "schedule": [ADD, ADD]}, "lab:49 and 2 spare hosts are more than 50 hosts"),
+        (
+            {"hosts": "a,b,c,d", "schedule": [ADD, ADD]},
+            "needs 2 spare hosts in addition to 3 members, but you specified only 4 hosts",
+        ),
+        ({"hosts": "a,b,c", "spares": 3}, "leaves no hosts"),
+        ({"hosts": "a,b,c,d", "spares": 2}, "not counting 2 spare hosts"),
+        ({"hosts": "lab:3", "spares": 1, "system": "onethrone"}, "spare hosts cannot be used: no membership commands"),
+        ({"hosts": "lab:49", "schedule": [ADD, ADD]}, "lab:49 plus 2 spare hosts exceeds the maximum of 50"),
     ],
 )
 def test_impossible_spares_are_refused(options: dict[str, Any], error: str, resources: contextlib.ExitStack) -> None:
@@ -87,9 +90,9 @@ def test_impossible_spares_are_refused(options: dict[str, Any], error: str, reso
 def test_a_spare_is_no_unknown_host_beside_another_mistake(tmp_path: Path) -> None:
     path = tmp_path / "schedule.toml"
     path.write_text('fault = [{ type = "add-member" }, { type = "kill", targets = "n4, n5", for = "soon" }]')
-    with pytest.raises(UsageError, match="no host 'n5'") as raised:
+    with pytest.raises(UsageError, match="unknown host 'n5'") as raised:
         written_schedule.load(path, ("n1", "n2", "n3"))
-    assert "no host 'n4'" not in str(raised.value)
+    assert "unknown host 'n4'" not in str(raised.value)
 
 
 def test_a_command_gets_current_addresses_and_a_host_that_it_names_stays() -> None:
@@ -101,7 +104,7 @@ def test_a_command_gets_current_addresses_and_a_host_that_it_names_stays() -> No
     cluster.book.rotate(["n1", "n2"], homes)
     command = moves.with_current_addresses("n1", ["ask", "10.42.0.1:7000 to add 10.42.0.2,10.42.0.10"])
     assert command == ["ask", "10.42.0.2:7000 to add 10.42.0.1,10.42.0.10"]
-    assert "n1 have the address of n3" in moves.send_all({"n3": {"do": "move", "fault": "f1"}}, 1.0)["n3"].error
+    assert "n1 refer to n3 by address" in moves.send_all({"n3": {"do": "move", "fault": "f1"}}, 1.0)["n3"].error
 
 
 def test_a_generated_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_exist(

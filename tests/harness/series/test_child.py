@@ -50,13 +50,13 @@ def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path:
 
 
 def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_reason(tmp_path: Path) -> None:
-    (tmp_path / "log").write_text("1.00s  calm\n9.25s  storm: faults overlap\n")
-    assert exit_reason(1, tmp_path) == "9.25s  storm: faults overlap"
+    (tmp_path / "log").write_text("1.00s  calm\n9.25s  fault phase: faults may overlap\n")
+    assert exit_reason(1, tmp_path) == "9.25s  fault phase: faults may overlap"
     (tmp_path / "out").write_text('{"error": "hosts: n1: gone\\n  Start it."}')
-    assert exit_reason(-9, tmp_path) == "its process was killed by SIGKILL"
-    assert exit_reason(-40, tmp_path) == "its process was killed by signal 40"
+    assert exit_reason(-9, tmp_path) == "the process was killed by SIGKILL"
+    assert exit_reason(-40, tmp_path) == "the process was killed by signal 40"
     assert exit_reason(255, tmp_path) == "hosts: n1: gone"
-    assert exit_reason(3, tmp_path / "nothing") == "its process exited with code 3"
+    assert exit_reason(3, tmp_path / "nothing") == "the process exited with code 3"
 
 
 def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writes(tmp_path: Path) -> None:
@@ -79,7 +79,7 @@ def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writ
         for at in range(0, len(text), 5):
             file.write(text[at : at + 5])
             timer.read(tmp_path / "history.jsonl")
-    assert [step.split()[0] for step in steps] == ["creating", "starting", "the", "collecting", "checking"]
+    assert [step.split()[0] for step in steps] == ["creating", "starting", "running", "collecting", "checking"]
 
 
 def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: Path) -> None:
@@ -90,7 +90,7 @@ def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: 
         for process, deadlines_set in (("n1", 1), ("nemesis", 2), ("n1", 2)):
             history.append(process, "info", "kill", {}, time=0)
             timer.read(tmp_path / "history.jsonl")
-            assert steps.count("the schedule") == deadlines_set
+            assert steps.count("running the schedule") == deadlines_set
 
 
 @pytest.mark.parametrize("is_fast", [False, True])

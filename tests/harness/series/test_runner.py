@@ -73,7 +73,7 @@ def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_p
     (tmp_path / "noisy.py").write_text("import os\nos.system('echo noise')\ndef quiet(ops): return ()\n")
     plan = Plan(hosts=HostsPlan(names=("a", "b", "c")), guarantees=(f"{tmp_path}/noisy.py:quiet",))
     folder = tmp_path / "series"
-    with series_in(folder) as series, pytest.raises(UsageError, match="which Onethrone did not make") as raised:
+    with series_in(folder) as series, pytest.raises(UsageError, match="which Onethrone did not create") as raised:
         series.run(plan, generate(7, 3))
     assert "--yes-i-own-these-hosts" in raised.value.remedy
     assert os.listdir(folder) == [JOURNAL]
@@ -129,7 +129,7 @@ def test_a_run_that_ends_the_series_is_recorded_first(
 
 @pytest.mark.parametrize(
     ("number", "reason"),
-    [(signal.SIGKILL, "its process was killed by SIGKILL"), (signal.SIGSTOP, "the hosts took longer than 0.1 s")],
+    [(signal.SIGKILL, "the process was killed by SIGKILL"), (signal.SIGSTOP, "to the hosts took longer than 0.1 s")],
     ids=["dies", "hangs"],
 )
 def test_a_child_that_dies_or_hangs_ends_the_series(
@@ -166,7 +166,7 @@ def test_a_folder_is_open_in_one_process_at_a_time(tmp_path: Path) -> None:
 
 def test_a_journal_cannot_lead_out_of_its_folder(tmp_path: Path) -> None:
     (tmp_path / JOURNAL).write_text('{"run": "runs/../.."}\n')
-    with pytest.raises(UsageError, match="it is damaged"):
+    with pytest.raises(UsageError, match="is corrupt"):
         series_in(tmp_path)
 
 
@@ -194,7 +194,7 @@ def test_runs_stop_with_their_parent_and_the_series_resumes(number: int, tmp_pat
     subprocess.run([*failover, "--resume"], check=True)
     with series_in(folder) as series:
         assert [record.interrupted for record in series.records][:3] == [True, True, False]
-    assert "2 systems ran side by side" in (folder / "report.html").read_text()
+    assert "2 systems ran in parallel" in (folder / "report.html").read_text()
     assert not alive(folder)
     assert not (folder / RUNNING).exists()
 

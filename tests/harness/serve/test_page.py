@@ -45,7 +45,7 @@ def results(tmp_path: Path) -> Path:
     put_run(folder, "other", "20261127T170000Z", "good-late-reports")
     campaign = folder / "night" / "20261127T210000Z"
     campaign.mkdir(parents=True)
-    (campaign / "summary.json").write_text(json.dumps({"valid": True, "summary": "Valid: 40 runs."}))
+    (campaign / "summary.json").write_text(json.dumps({"valid": True, "summary": "PASSED: 40 runs."}))
     (campaign / "report.html").write_text("<!doctype html><title>The morning</title><h1>Morning</h1>")
     return folder
 
@@ -115,11 +115,11 @@ def test_filter_and_search_narrow_the_table_as_one_types(visit: Visit) -> None:
     page.get_by_label("Search").press_sequentially("other")
     expect(page.locator("#count")).to_contain_text("1 of 5")
     assert names(page) == ["other"]
-    page.get_by_label("Search").fill("two ESTABLISHED leaders")
+    page.get_by_label("Search").fill("had TWO leaders")
     expect(page.locator("main")).to_contain_text("Nothing matches")
     page.get_by_label("verdict").select_option("")
     expect(page.locator("#count")).to_contain_text("1 of 5")
-    expect(page.locator("#runs td.prose")).to_contain_text("epoch 2 has two established leaders")
+    expect(page.locator("#runs td.prose")).to_contain_text("epoch 2 had two leaders")
     assert "q=two" in page.url
 
 
@@ -167,7 +167,7 @@ def test_a_folder_shows_the_verdict_and_leads_to_report_and_files(visit: Visit) 
 def test_without_scripts_everything_is_there_too(visit: Visit) -> None:
     page = visit("/", java_script_enabled=False)
     page.get_by_label("verdict").select_option("failed")
-    page.get_by_role("button", name="Show").click()
+    page.get_by_role("button", name="Search").click()
     page.wait_for_url(re.compile("=failed"))
     assert verdicts(page) == ["failed"]
     page.get_by_role("link", name="Verdict").click()
@@ -185,7 +185,7 @@ def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(visit: Visit,
     history.write_text(lines[0])
     (results / "current").symlink_to("nightly/20261128T100000Z")
     page.wait_for_url("**/live/nightly/20261128T100000Z")
-    expect(page.locator("#verdict")).to_contain_text("No violation found so far")
+    expect(page.locator("#verdict")).to_contain_text("No violations found so far")
     expect(page.locator("#servers tbody tr")).to_have_count(3)
     begin = next(n for n, line in enumerate(lines) if '"established":true' in line)
     with history.open("a") as file:
@@ -196,7 +196,7 @@ def test_a_run_that_continues_is_shown_as_it_grows_and_its_end_too(visit: Visit,
     expect(page.locator("#servers tr.leading th")).to_contain_text(leader)
     with history.open("a") as file:
         file.write("".join(lines[begin + 1 : -1]))
-    expect(page.locator("#verdict")).to_contain_text("epoch 2 has two established leaders")
+    expect(page.locator("#verdict")).to_contain_text("epoch 2 had two leaders")
     with history.open("a") as file:
         file.write(lines[-1])
     (folder / "results.json").write_text(check(folder).to_json())

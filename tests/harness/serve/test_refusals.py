@@ -44,7 +44,7 @@ def test_no_path_leaves_the_results_folder(server: ResultsServer, target: str) -
 
 def test_a_link_that_leads_outside_is_listed_and_not_followed(server: ResultsServer) -> None:
     listing = get(server, "/r/").body
-    assert "it leads outside" in listing
+    assert "outside the results folder" in listing
     assert "secret" not in listing
     assert 'href="/r/out"' not in listing
 
@@ -69,7 +69,7 @@ def test_a_fifo_a_device_and_a_socket_are_not_opened(server: ResultsServer, resu
         unix.bind(str(results / "socket"))
         assert get(server, "/r/fifo").status == 404
         assert get(server, "/r/socket").status == 404
-        assert "it is not a file" in get(server, "/r/").body
+        assert "not a regular file" in get(server, "/r/").body
 
 
 def test_other_methods_are_refused(server: ResultsServer) -> None:
@@ -177,7 +177,7 @@ def test_a_client_that_takes_nothing_of_a_large_file_is_disconnected(
 def test_thousands_of_runs_are_read_once_and_paged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(catalog, "RACY_NS", -1)
     monkeypatch.setattr(catalog, "RESCAN_S", 0.0)
-    verdict = json.dumps({"valid": True, "summary": "Valid.", "run": {"seed": 1, "length_s": 1.5}})
+    verdict = json.dumps({"valid": True, "summary": "PASSED.", "run": {"seed": 1, "length_s": 1.5}})
     first_line = (HISTORIES / "good-run.jsonl").read_text().splitlines()[0] + "\n"
     for n in range(1000):
         folder = tmp_path / "many" / f"20261127T{n // 3600:02}{n // 60 % 60:02}{n % 60:02}Z"
@@ -191,8 +191,8 @@ def test_thousands_of_runs_are_read_once_and_paged(tmp_path: Path, monkeypatch: 
         assert get(server, "/?page=5").body.count("<tr class=") == 200
         assert get(server, "/?q=20261127T000100Z").body.count("<tr class=") == 1
         assert server.site.catalog.read == 1000  # each folder once, for four pages
-        (folder / "results.json").write_text(json.dumps({"valid": False, "summary": "Invalid after all."}))
-        assert "Invalid after all." in get(server, "/").body
+        (folder / "results.json").write_text(json.dumps({"valid": False, "summary": "FAILED after all."}))
+        assert "FAILED after all." in get(server, "/").body
         assert server.site.catalog.read == 1001
 
 
@@ -205,8 +205,8 @@ def test_results_that_cannot_be_read_are_a_row_that_says_so(results: Path) -> No
     (results / "linked" / "20261127T180000Z" / "results.json").symlink_to("/etc/passwd")
     rows = Catalog(Tree(results)).rows()
     messages = {row.name: row.sentence for row in rows}
-    assert all("cannot be read" in messages[f"broken{n}"] for n in range(7))
-    assert "cannot be read" in messages["linked"]
+    assert all("Cannot read" in messages[f"broken{n}"] for n in range(7))
+    assert "Cannot read" in messages["linked"]
     assert len(rows) == 10
 
 

@@ -27,7 +27,7 @@ def test_the_table_has_a_row_for_each_run_with_its_verdict_and_first_violation(s
     assert answer.status == 200
     rows = re.findall(r'<tr class="(\w[\w-]*)">', answer.body)
     assert rows == ["failed", "passed"]  # the newest first
-    assert "epoch 2 has two established leaders" in answer.body
+    assert "epoch 2 had two leaders" in answer.body
 
 
 def test_a_campaign_is_a_row_with_its_sentence_and_the_runs_in_it_are_rows_too(
@@ -38,11 +38,11 @@ def test_a_campaign_is_a_row_with_its_sentence_and_the_runs_in_it_are_rows_too(
     (campaign / "runs" / "h00001" / "plan.toml").write_text("seed = 1\n")  # of the job; the run lies below
     totals = {"systems": ["etcd 3.4.23", "etcd 3.5.0", "nats 2.9.10"], "faults": 321}
     (campaign / "summary.json").write_text(
-        json.dumps({"valid": "unknown", "summary": "Unknown: 3 of 4 runs."} | totals)
+        json.dumps({"valid": "unknown", "summary": "INCONCLUSIVE: 3 of 4 runs."} | totals)
     )
     (campaign / "report.html").write_text("<!doctype html><title>the morning</title>")
     answer = get(server, "/?kind=campaign")
-    assert all(cell in answer.body for cell in ("Unknown: 3 of 4 runs.", "<bdi>etcd, nats</bdi>", ">321<"))
+    assert all(cell in answer.body for cell in ("INCONCLUSIVE: 3 of 4 runs.", "<bdi>etcd, nats</bdi>", ">321<"))
     assert 'href="/r/night/20261127T200000Z/report.html"' in answer.body
     assert answer.body.count("<tr class=") == 1
     run = get(server, "/?q=h00001/20261127T200100Z").body
@@ -59,7 +59,7 @@ def test_sort_filter_and_search_are_in_the_address(server: ResultsServer) -> Non
     assert order("/?sort=when&order=up") == ["passed", "failed"]
     assert order("/?sort=verdict") == ["failed", "passed"]
     assert order("/?verdict=passed") == ["passed"]
-    assert order("/?q=TWO+established") == ["failed"]
+    assert order("/?q=TWO+leaders") == ["failed"]
     assert order("/?q=20261127T18") == ["passed"]
     assert order("/?q=nowhere") == []
     assert order("/?sort=nonsense&page=99999999999&page=x&order=%00") == ["failed", "passed"]
@@ -143,9 +143,9 @@ def test_the_run_that_continues_is_shown_as_its_history_grows(server: ResultsSer
         file.write(lines[-1][:20])  # not whole yet
     body = get(server, "/live/nightly/20261128T100000Z?part=1").body
     assert "<html" not in body
-    assert "1 violation found so far; the first: epoch 2 has two established leaders" in body
+    assert "1 violation found so far, starting with: epoch 2 had two leaders" in body
     assert 'class="leading"' in body
-    (folder / "results.json").write_text(json.dumps({"valid": False, "summary": "Invalid: it was seen."}))
+    (folder / "results.json").write_text(json.dumps({"valid": False, "summary": "FAILED: it was seen."}))
     until(
         lambda: 'data-over="1"' in get(server, "/live/nightly/20261128T100000Z?part=1").body,
         "the verdict ends the view",
@@ -164,7 +164,7 @@ def test_a_campaign_that_continues_leads_to_its_run_that_does(server: ResultsSer
     where = get(server, "/live/").headers["location"]
     assert where in {f"/live/night/20261128T100000Z/runs/{run}" for run in ("h1", "h2")}
     assert "Also running: " in get(server, where).body
-    assert "It has no summary yet." in get(server, "/?kind=campaign").body
+    assert "No summary yet." in get(server, "/?kind=campaign").body
 
 
 def test_a_run_that_was_over_before_anybody_looked_leads_to_its_folder(server: ResultsServer) -> None:
@@ -180,7 +180,7 @@ def test_a_history_of_garbage_is_counted_and_looked_at_all_the_same(server: Resu
     (folder / "history.jsonl").write_text("".join([lines[0], *garbage, *lines[1:8]]))
     body = get(server, "/live/garbage/20261128T100000Z").body
     assert "3 lines of the history are malformed" in body
-    assert "cannot be judged while it goes on" in body
+    assert "cannot be checked while it is in progress" in body
     assert "n3" in body
 
 
@@ -202,7 +202,7 @@ def test_ctrl_c_ends_it_cleanly_and_a_port_in_use_is_an_error_that_says_so(resul
         port = re.search(r"http://127\.0\.0\.1:(\d+)/", line)
         assert port, line
         second = onethrone("serve", "--results", str(results), "--port", port[1]).expect(254)
-        assert "something else listens at" in second.stderr
+        assert "is already in use" in second.stderr
         assert "Traceback" not in second.stderr
         with socket.create_connection(("127.0.0.1", int(port[1])), timeout=20):  # a client that says nothing
             running.send_signal(signal.SIGINT)
@@ -218,8 +218,8 @@ def test_a_file_in_place_of_the_results_folder_is_called_a_file(tmp_path: Path) 
     file = tmp_path / "history.jsonl"
     file.write_text("")
     process = onethrone("serve", "--results", str(file)).expect(254)
-    assert f"--results {file}: it is a file, not a folder" in process.stderr
-    assert "Give the folder" in process.stderr
+    assert f"--results {file}: this is a file, not a folder" in process.stderr
+    assert "Pass the folder" in process.stderr
     assert "no such" not in process.stderr
     assert "onethrone run" not in process.stderr
 

@@ -16,7 +16,7 @@ from tests.support.campaign_folders import fake_campaign, make_failure
 from tests.support.failover_results import measured, row
 from tests.support.serving import get
 
-FELL = make_failure("epoch-decreased", "n1's accepted epoch fell from 2 to 0")
+FELL = make_failure("epoch-decreased", "n1's accepted epoch decreased from 2 to 0")
 LOST = make_failure("lost-write", "<script>alert(1)</script> was lost")
 BISECTED: dict[str, Outcome] = {"1": "violated", "2": "held"}
 
@@ -38,9 +38,9 @@ def test_each_campaign_says_which_of_its_failures_the_one_before_did_not_have(tm
     ]
     # verdict, day, time, runs, distinct failures, and how many of these are new
     assert [row[:2] + row[3:7] for row in rows] == [
-        ["passed", "2026-12-03", "1", "0", "0", "Valid:"],
-        ["failed", "2026-12-02", "2", "2", "1", "Invalid:"],
-        ["failed", "2026-12-01", "2", "1", "Invalid:", "onethrone"],  # nothing is new in the first night
+        ["passed", "2026-12-03", "1", "0", "0", "PASSED:"],
+        ["failed", "2026-12-02", "2", "2", "1", "FAILED:"],
+        ["failed", "2026-12-01", "2", "1", "FAILED:", "a"],  # nothing is new in the first night
     ]
     assert "onethrone: median election" in page.body
     assert re.search(r"<title>2026-12-03 21:00:00: \d+ ms</title>", page.body)
@@ -69,8 +69,8 @@ def test_a_measurement_and_a_bisection_have_rows_and_pages(tmp_path: Path) -> No
         (folder / "report.html").write_text("<p>a page")
     with serving(tmp_path) as server:
         assert {each.kind: (each.verdict, each.sentence) for each in server.site.catalog.rows()} == {
-            "failover": ("passed", "The longest median time without a leader is 1.20 s: onethrone, kill"),
-            "bisect": ("passed", "nats 2 is the first good release: votes breaks up to 1"),
+            "failover": ("passed", "The longest median time without a leader is 1.20 s (onethrone, kill)"),
+            "bisect": ("passed", "nats 2 is the first good release: votes is violated up to 1"),
         }
         for kind in results:
             page = f"/r/{kind}/20261201T210000Z/report.html"
@@ -80,4 +80,4 @@ def test_a_measurement_and_a_bisection_have_rows_and_pages(tmp_path: Path) -> No
 
 def test_results_without_a_campaign_say_how_to_make_one(tmp_path: Path) -> None:
     with serving(tmp_path) as server:
-        assert "There is no campaign here yet." in get(server, "/campaigns").body
+        assert "No campaigns yet." in get(server, "/campaigns").body

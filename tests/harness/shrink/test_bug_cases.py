@@ -82,7 +82,7 @@ def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
         main(["simulate", "--bug", "forgets-epoch", "--servers", "3", "--results", str(tmp_path), "-v"])
     assert result.value.code == 1
     captured = capsys.readouterr()
-    assert "Invalid" in captured.out
+    assert "FAILED" in captured.out
     assert "s of a core" in captured.err
     assert (tmp_path / "latest" / "report.html").exists()
 

@@ -57,8 +57,8 @@ def test_one_seed_saves_its_folder_passed_or_not_and_ends_with_the_command_that_
     output = capsys.readouterr().out.splitlines()
     first = (tmp_path / "latest").resolve()
     assert (first / "report.html").is_file()
-    assert output[-1] == "again: onethrone simulate --seed 7 --servers 3"
-    repeated = shlex.split(output[-1].removeprefix("again: onethrone simulate "))
+    assert output[-1] == "to repeat: onethrone simulate --seed 7 --servers 3"
+    repeated = shlex.split(output[-1].removeprefix("to repeat: onethrone simulate "))
     assert simulate(*repeated, "--results", tmp_path, "--json") == 0
     second = Path(json.loads(capsys.readouterr().out)["run"])
     assert second != first
@@ -74,7 +74,7 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
 ) -> None:
     argv = ("--seeds", "0:2", *short_run(tmp_path), "--jobs", 1, "--results", tmp_path, "--quiet")
     assert simulate(*argv) == 0
-    assert capsys.readouterr().out.startswith("Valid: 2 seeds")
+    assert capsys.readouterr().out.startswith("PASSED: 2 seeds")
     assert not list(tmp_path.rglob("history.jsonl"))
 
     code = simulate(*argv, "--bug", "forgets-epoch", "--json")
@@ -99,7 +99,7 @@ def test_the_same_faults_with_many_seeds_show_how_often_the_guarantee_is_violate
     code = simulate("--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet")
     output = capsys.readouterr().out
     assert code == 1
-    match = re.search(r"Rate +epochs in (\d) of 3 runs \(95 % interval: (\d+) to (\d+) %\)", output)
+    match = re.search(r"Rate +epochs was violated in (\d) of 3 runs \(95% confidence: (\d+)% to (\d+)%\)", output)
     assert match is not None
     hits, low, high = map(int, match.groups())
     assert low < 100 * hits / 3 <= high
@@ -170,7 +170,7 @@ def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_proces
         finally:
             process.kill()
     # How many seeds ran depends on the machine, and one that failed outranks the interruption.
-    expected = {1: rb"Invalid: ", 2: rb"Unknown: it was interrupted"}
+    expected = {1: rb"FAILED: ", 2: rb"INCONCLUSIVE: the simulation was interrupted"}
     assert process.returncode in expected
     assert re.match(expected[process.returncode], output), output
     assert "Traceback" not in errors.read_text()
@@ -211,7 +211,7 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
     assert re.search("the run cannot be saved: (File too large|journal: short write)", one.stderr), one.stderr
     many = without_room("--seeds", "5:7", "--bug", "forgets-epoch", "--jobs", "1", "--quiet")
     assert many.returncode == 1
-    assert many.stdout.startswith("Invalid: ")
+    assert many.stdout.startswith("FAILED: ")
     assert "could not be saved" in many.stdout
     assert "Traceback" not in one.stderr + many.stderr
 
@@ -219,38 +219,38 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
 @pytest.mark.parametrize(
     ("argv", "expected"),
     [
-        (["--seeds", "7"], "give A:B"),
-        (["--seeds", "9:3"], "there is no seed from 9 up to 3"),
-        (["--seeds", "3:3"], "there is no seed"),
-        (["--seeds", "0:99999999999"], "at most 2147483647"),
-        (["--seeds", "0:99999999999999999999999"], "at most 2147483647"),
-        (["--seeds", f"{'9' * 5000}:"], "at most 2147483647"),
+        (["--seeds", "7"], "expected a range"),
+        (["--seeds", "9:3"], "the range is empty"),
+        (["--seeds", "3:3"], "the range is empty"),
+        (["--seeds", "0:99999999999"], "highest seed is 2147483647"),
+        (["--seeds", "0:99999999999999999999999"], "highest seed is 2147483647"),
+        (["--seeds", f"{'9' * 5000}:"], "highest seed is 2147483647"),
         (["--seeds", "5:"], "has no end"),
-        (["--seeds", "-1:5"], "give A:B"),
-        (["--seed", "1", "--seeds", "0:3"], "Give one or the other"),
+        (["--seeds", "-1:5"], "expected a range"),
+        (["--seed", "1", "--seeds", "0:3"], "--seed cannot be combined"),
         (["--seed", "-1"], "--seed"),
-        (["--until", "soon"], "give a length of time"),
-        (["--until", ""], "--until '': give a length of time"),
-        (["--seeds", "0:9", "--until", ""], "--until '': give a length of time"),
-        (["--seeds", ""], "--seeds '': give A:B"),
-        (["--until", "0s"], "has to be more than nothing"),
-        (["--until", "1e400h"], "has to be finite"),
-        (["--until", f"{'9' * 400}h"], "has to be finite"),
-        (["--seed", "1", "--bug", "no-such"], "there is no such bug"),
+        (["--until", "soon"], "expected a duration"),
+        (["--until", ""], "--until '': expected a duration"),
+        (["--seeds", "0:9", "--until", ""], "--until '': expected a duration"),
+        (["--seeds", ""], "--seeds '': expected a range"),
+        (["--until", "0s"], "must be greater than zero"),
+        (["--until", "1e400h"], "must be finite"),
+        (["--until", f"{'9' * 400}h"], "must be finite"),
+        (["--seed", "1", "--bug", "no-such"], "unknown bug"),
         (["--seed", "1", "--bug", "all"], "--bug all"),
-        (["--seed", "1", "--servers", "4", "--observers", "2"], "needs at least 3 participants"),
-        (["--seed", "1", "--groups", "1,2/3,4"], "each of the participants"),
-        (["--seed", "1", "--groups", "1,2/2,3,4,5"], "each of the participants"),
-        (["--seed", "1", "--groups", "one"], "give the ids of each group's servers"),
-        (["--seed", "1", "--weights", "1=2"], "they count within groups only"),
+        (["--seed", "1", "--servers", "4", "--observers", "2"], "needs at least 3 voting servers"),
+        (["--seed", "1", "--groups", "1,2/3,4"], "exactly one group"),
+        (["--seed", "1", "--groups", "1,2/2,3,4,5"], "exactly one group"),
+        (["--seed", "1", "--groups", "one"], "expected the server IDs"),
+        (["--seed", "1", "--weights", "1=2"], "only within groups"),
         (["--seed", "1", "--groups", "1,2,3/4,5", "--weights", "9=1"], "server 9 is not one of the servers"),
         (
             ["--seed", "1", "--groups", "1,2,3,4,5", "--weights", "1=0,2=0,3=0,4=0,5=0"],
-            "all are 0, so no server can be elected",
+            "all weights are 0, so no server can be elected",
         ),
         (["--seed", "1", "--schedule", "nowhere.json"], "there is no such file or folder"),
         (["--seeds", "0:2", "--scheduler", "nonsense"], "--scheduler nonsense"),
-        (["--seed", "1", "--results", "/dev/null"], "no run can be saved there"),
+        (["--seed", "1", "--results", "/dev/null"], "cannot save runs there"),
     ],
 )
 def test_bad_input_is_refused_with_what_is_wrong(
@@ -304,21 +304,21 @@ def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: py
     (tmp_path / "plan.toml").touch()
     assert simulate("--schedule", tmp_path, "--seeds", "0:1", "--jobs", 1, "--results", tmp_path / "results") == 254
     output = capsys.readouterr().err
-    assert f"{tmp_path / 'plan.toml'}: [hosts] no hosts are given" in output
+    assert f"{tmp_path / 'plan.toml'}: [hosts] no hosts were given" in output
     assert "Restore" in output
 
 
 @pytest.mark.parametrize(
     ("at", "changes", "expected"),
     [
-        ("settings", {"tick_ms": -5}, "settings.tick_ms: from 1 to 60000, not -5"),
-        ("settings", {"sync_limit": 0}, "settings.sync_limit: from 1 to 1000, not 0"),
-        ("settings", {"duration_s": 1e300}, "settings.duration_s: from 0 to 86400, not 1e+300"),
-        ("settings", {"observers": -1}, "settings.observers: from 0 to 50, not -1"),
-        ("", {"servers": 1_000_000}, "servers: from 3 to 99, not 1000000"),
-        ("", {"seed": -5}, "seed: from 0 to 2147483647, not -5"),
-        ("parameters", {"branches": [[5, 1], [3, 1]]}, "parameters.branches: times rise from 0 on"),
-        ("parameters", {"branches": [[-5, 1]]}, "parameters.branches: times rise from 0 on"),
+        ("settings", {"tick_ms": -5}, "settings.tick_ms: must be between 1 and 60000, not -5"),
+        ("settings", {"sync_limit": 0}, "settings.sync_limit: must be between 1 and 1000, not 0"),
+        ("settings", {"duration_s": 1e300}, "settings.duration_s: must be between 0 and 86400, not 1e+300"),
+        ("settings", {"observers": -1}, "settings.observers: must be between 0 and 50, not -1"),
+        ("", {"servers": 1_000_000}, "servers: must be between 3 and 99, not 1000000"),
+        ("", {"seed": -5}, "seed: must be between 0 and 2147483647, not -5"),
+        ("parameters", {"branches": [[5, 1], [3, 1]]}, "parameters.branches: times must be ascending"),
+        ("parameters", {"branches": [[-5, 1]]}, "parameters.branches: times must be ascending"),
     ],
 )
 def test_a_number_of_simulated_json_out_of_bounds_is_refused_with_its_file_and_field(
@@ -340,7 +340,7 @@ def test_where_no_run_can_be_saved_no_campaign_begins(tmp_path: Path, capsys: py
     file.touch()
     for results in (file, file / "below"):
         assert simulate("--seeds", "0:1", "--jobs", 1, "--results", results) == 254
-        assert "no run can be saved there" in capsys.readouterr().err
+        assert "cannot save runs there" in capsys.readouterr().err
 
 
 # ---- a run that is given ---------------------------------------------------------------------------------------------
@@ -374,7 +374,7 @@ def test_a_run_of_another_system_is_refused_with_the_command_that_fits(
     (tmp_path / "plan.toml").write_text(f"{plan}\n[hosts]\nmake = 'lab:3'\n")
     assert simulate("--schedule", tmp_path / name, "--seeds", "0:2", "--results", tmp_path / "results") == 254
     output = capsys.readouterr().err
-    assert f"{system}, and the simulator runs only" in output
+    assert f"{system}, but the simulator supports only" in output
     assert f"`onethrone run --schedule {tmp_path}`" in output
 
 
@@ -397,8 +397,8 @@ def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: py
 
     SHORT.save(tmp_path / "schedule.json")
     planted = Plan(hosts=LAB, ensemble=EnsemblePlan(bug="forgets-epoch"))
-    assert not re.search("what follows is about|ignores", messages_of(planted))  # a busy machine adds progress lines
-    assert "the planted bug forgets-epoch; what follows is about the correct server" in messages_of(
+    assert not re.search("this simulation tests|ignores", messages_of(planted))  # a busy machine adds progress lines
+    assert "the planted bug forgets-epoch, but this simulation tests the server without" in messages_of(
         planted, "--bug", "none"
     )
     assert "ignores [deadlines]" in messages_of(Plan(hosts=LAB, deadlines=DeadlinesPlan(convergence_s=1)))

@@ -82,7 +82,7 @@ def test_the_command_repeats_a_saved_run_by_its_times_also_with_another_seed(
     assert output["repeat"].endswith(" --repeat times")
     SCHEDULE.save(tmp_path / "schedule.json")
     assert simulations.simulate(*arguments, tmp_path, "--repeat", "times") == 254
-    assert "no recorded times" in capsys.readouterr().err
+    assert "no recorded wait times" in capsys.readouterr().err
 
 
 def test_background_noise_lasts_as_long_as_the_fault_phase_with_its_waits() -> None:

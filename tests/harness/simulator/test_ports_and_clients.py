@@ -60,4 +60,4 @@ def test_what_has_no_model_is_refused() -> None:
 def test_the_shrinker_drops_a_port_and_never_rounds_it() -> None:
     fault = Fault("f1", "partition", 2.0, 8.0, "leader", "deaf", {"port": 2888})
     steps = passes.params(msgspec.structs.replace(CASE.schedule, faults=(fault,)), "f1", "port")
-    assert [description for _, description in steps] == ["f1 has no port"]
+    assert [description for _, description in steps] == ["removed port from f1"]

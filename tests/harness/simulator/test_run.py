@@ -97,8 +97,8 @@ def test_check_and_replay_work_on_the_folder_and_agree(
     assert run.valid is False
     output = onethrone(*argv, folder).expect(code)
     if argv[0] == "replay":
-        assert "The same: " in output.stdout
-        assert "another version" not in output.stdout
+        assert "The replay matches: " in output.stdout
+        assert "different version" not in output.stdout
     assert run.verdict.summary.splitlines()[0] in output.stdout
 
 

@@ -142,7 +142,7 @@ def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_wi
     counted.clear()
     tally = Sweep(SPEC, range(9999), jobs=1, scheduler=cluster.address, watch=lambda counts: kill(second, counts)).run()
     assert tally.valid == "unknown"
-    assert "the cluster is gone: it has no worker" in tally.problems
+    assert "the Dask cluster is unavailable: it has no workers" in tally.problems
     assert 0 < tally.runs == len(counted) < 9999
     assert set(counted.values()) == {1}
 

@@ -24,5 +24,5 @@ def test_references_and_names_hit_the_servers_that_they_mean() -> None:
 
 
 def test_a_host_that_the_simulator_does_not_have_is_refused() -> None:
-    with pytest.raises(UsageError, match="f1: there is no host 'db-1'; there are: n1, n2, n3"):
+    with pytest.raises(UsageError, match="f1: unknown host 'db-1'; the hosts are: n1, n2, n3"):
         simulate(1, servers=3, schedule=pauses("host:db-1"))

@@ -83,7 +83,7 @@ def test_an_event_that_does_not_come_is_a_fault_that_did_not_happen() -> None:
     run = run_of(LEADER_DIES, Fault("f2", "kill", 1.0, 1.0, "reporter", when=When("elected", nth=9, within_s=5.0)))
     armed, missed = ops_of(run, "f2")
     assert (missed.type, missed.value["step"]) == ("fail", "arm")
-    assert "the event did not come within 5 s" in str(missed.error)
+    assert "the event did not occur within 5 s" in str(missed.error)
     assert missed.time == armed.time + 5_000_000_000
     assert run.verdict.counts["faults_verified"] == {"kill": 1}
 

@@ -129,17 +129,17 @@ def test_the_simulator_refuses_a_fault_type_without_a_simulation_and_never_gener
     ("old", "new", "says"),
     [
         ("doc =", "text =", "written.NoRoute: it has no `doc`"),
-        ('"no-route"', '"kill"', "the name 'kill' is taken"),
-        ('"drops"', '"dropped"', "there is no effect 'dropped'; there are: down, paused"),
-        ('"drops"', '"paused"', "the effect of a fault of links is drops or degraded"),
+        ('"no-route"', '"kill"', "'kill' is already registered"),
+        ('"drops"', '"dropped"', "unknown effect 'dropped'; use one of down, paused"),
+        ('"drops"', '"paused"', "the effect of a network fault must be drops or degraded"),
         ('{"do": "route"}', '{"run": "route"}', "its `request` has no `do`"),
         ('{"do": "route"}', '{"do": "net"}', "it has no `link`"),
-        ("others =", "rest =", "no storm could draw it"),
-        ('"follower", "isolate"', '"follower"', "it draws an invalid fault: no-route needs a shape"),
+        ("others =", "rest =", "it can never be generated"),
+        ('"follower", "isolate"', '"follower"', "it generates an invalid fault: no-route needs one of these shapes"),
         ("OnLinks", "OnServers", "derive it from OnLinks; it has no `start_verbs`.*; it has no `stop_verbs`"),
-        ("test=", "builds_on=", "its back end 'routes' has no `test`"),
-        ('"routes"', '"nft"', "another back end is called 'nft'"),
-        ("network=True", 'prepare="tables"', "it has no `not_attached`"),
+        ("test=", "builds_on=", "its backend 'routes' has no `test`"),
+        ('"routes"', '"nft"', "a different backend is already named 'nft'"),
+        ("network=True", 'prepare="tables"', "it needs `not_attached`"),
     ],
 )
 def test_a_wrong_declaration_is_refused_at_once(old: str, new: str, says: str) -> None:
@@ -149,9 +149,11 @@ def test_a_wrong_declaration_is_refused_at_once(old: str, new: str, says: str) -
 
 def test_a_missing_action_or_fault_model_is_named() -> None:
     with registered_fault_type(FAULT_TYPE_SOURCE.replace(SIMULATION, 'simulation = "Rift"')):
-        with pytest.raises(DeclarationError, match="no-route: no action does 'route'; there are: net, "):
+        with pytest.raises(
+            DeclarationError, match="no-route: no injector action handles 'route'; available actions: net, "
+        ):
             check_actions()
-        with pytest.raises(DeclarationError, match="no-route: there is no fault model 'Rift'; there are: Kill, "):
+        with pytest.raises(DeclarationError, match="no-route: unknown fault model 'Rift'; choose from: Kill, "):
             simulate(7, servers=3, schedule=SCHEDULE)
 
 
@@ -163,7 +165,7 @@ def test_a_host_uses_the_first_back_end_that_it_has() -> None:
         assert fault_type.backend_on({"routes": "no ip", "nft": ""}) == second
         assert SCHEDULE.refusals(
             {"n1": {"routes": "no ip", "nft": ""}, "n2": {"routes": "no ip", "nft": "no nft"}}
-        ) == ["n2 cannot do no-route (f1): no ip; no nft"]
+        ) == ["n2 cannot inject no-route (f1): no ip; no nft"]
 
 
 def test_a_narrative_of_a_fault_type_that_this_program_does_not_know_says_what_it_can() -> None:

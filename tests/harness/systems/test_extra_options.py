@@ -37,21 +37,21 @@ def deadline_s(system: System) -> float:
     ("name", "change", "problem"),
     [
         ("etcd", "flags=--election-timeout 9000", "flags: election-timeout: use the setting election_ms"),
-        ("etcd", "flags=-log-level=warn", "flags: log-level: a run must be able to parse the log"),
+        ("etcd", "flags=-log-level=warn", "flags: log-level: it could change the log"),
         ("etcd", "flags=--listen-client-http-urls=http://a:1", "use the setting client_port"),
-        ("etcd", "flags=--name 'a", "flags: a quotation mark is not closed"),
+        ("etcd", "flags=--name 'a", "flags: has an unclosed quotation mark"),
         ("etcd", "config=max-wals: 3\n'heartbeat-interval' : 900", "config: heartbeat-interval: use the setting"),
-        ("etcd", "config=client-transport-security:\n  auto-tls: true", "neither TLS"),
-        ("etcd", "program=bin/etcd", "program: give an absolute path"),
-        ("nats", "flags=-l /dev/null", "flags: l: a run must be able to parse the log"),
+        ("etcd", "config=client-transport-security:\n  auto-tls: true", "do not use TLS"),
+        ("etcd", "program=bin/etcd", "program: must be an absolute path"),
+        ("nats", "flags=-l /dev/null", "flags: l: it could change the log"),
         ("nats", 'config=max_payload: 1MB, PING_INTERVAL "9s"', "config: ping_interval: use the setting"),
-        ("nats", "config=cluster: {\n  ping_max = 9\n}", "config: cluster.ping_max: the bounds"),
+        ("nats", "config=cluster: {\n  ping_max = 9\n}", "config: cluster.ping_max: the deadlines"),
         ("nats", "config=websocket { port: 80 }\nport: 81", "config: port: use the setting client_port"),
-        ("nats", "config=include other.conf", "config: include: a run cannot check"),
+        ("nats", "config=include other.conf", "config: include: Onethrone cannot check"),
         ("zookeeper", "config=snapCount=9\nsyncLimit : 50", "config: syncLimit: use the setting sync_limit"),
-        ("zookeeper", "flags=-Dzookeeper.cnxTimeout=90000", "flags: Dzookeeper.cnxTimeout: the bounds"),
+        ("zookeeper", "flags=-Dzookeeper.cnxTimeout=90000", "flags: Dzookeeper.cnxTimeout: the deadlines"),
         ("pysyncobj", "config=raftMaxTimeout = 3", "config: raftMaxTimeout: use the setting raft_max_timeout_s"),
-        ("pysyncobj", "config=useFork False", "config: write one option on each line"),
+        ("pysyncobj", "config=useFork False", "config: must be TOML"),
     ],
 )
 def test_an_option_that_could_falsify_the_verdict_is_refused(name: str, change: str, problem: str) -> None:
@@ -87,7 +87,7 @@ def test_a_block_of_nats_may_have_keys_that_are_reserved_outside_it() -> None:
 
 def test_etcd_takes_flags_or_a_file_but_not_both() -> None:
     (problem,) = settings("etcd", "flags=--max-wals 3", "config=max-wals: 3").problems()
-    assert "etcd ignores its flags" in problem
+    assert "etcd ignores flags" in problem
 
 
 @pytest.mark.pypi

@@ -118,13 +118,22 @@ def test_a_system_that_only_reports_takes_the_longest_deadline_of_the_others(mon
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"features": Features()}, "zookeeper and other cannot share an ensemble: other can only be tested alone"),
+        (
+            {"features": Features()},
+            "zookeeper and other cannot run in the same cluster: other cannot be mixed with other systems",
+        ),
         (
             {"features": Features(protocol="Raft")},
-            "zookeeper and other cannot share an ensemble: they speak different protocols",
+            "zookeeper and other cannot run in the same cluster: they speak different protocols",
         ),
-        ({"ports": (ServerPort(1),)}, "zookeeper and other cannot share an ensemble: they listen on different ports"),
-        ({"settings": {"tick_ms": 1}}, "zookeeper and other cannot share an ensemble: they have different settings"),
+        (
+            {"ports": (ServerPort(1),)},
+            "zookeeper and other cannot run in the same cluster: they listen on different ports",
+        ),
+        (
+            {"settings": {"tick_ms": 1}},
+            "zookeeper and other cannot run in the same cluster: they have different settings",
+        ),
     ],
 )
 def test_systems_that_cannot_share_an_ensemble_are_refused_in_one_sentence(
@@ -177,9 +186,9 @@ def test_a_plan_names_the_mix_and_gives_it_back(tmp_path: Path) -> None:
     ("systems", "message"),
     [
         ("{ n4 = 'zookeeper' }", "n4 is not one of the hosts"),
-        ("{ n1 = 'zookeper' }", "there is no 'zookeper' (there are: "),
-        ("{ n1 = 'tests.toys.claimant:Claimant' }", "claimant can only be tested alone"),
-        ("'zookeeper'", "needs a table of strings, not the string 'zookeeper'"),
+        ("{ n1 = 'zookeper' }", "unknown system 'zookeper' (available: "),
+        ("{ n1 = 'tests.toys.claimant:Claimant' }", "claimant cannot be mixed with other systems"),
+        ("'zookeeper'", "must be a table of strings, not the string 'zookeeper'"),
     ],
 )
 def test_a_mix_that_cannot_be_is_refused_with_its_line(
@@ -217,13 +226,13 @@ def test_the_option_changes_the_systems_that_it_names(arguments: str, system: st
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("zookeper", "there is no 'zookeper'"),
-        ("n1=zookeper", "there is no 'zookeper'"),
-        ("n1=", "'n1=' names no system in 'n1='"),
-        ("=zookeeper", "names no system in '=zookeeper'"),
-        ("n1=zookeeper,", "names no system in ''"),
-        ("zookeeper,onethrone", "gives all hosts two systems: give one system, or some hosts another one, as in "),
-        ("n1=zookeeper,n1=onethrone", "gives n1 two systems"),
+        ("zookeper", "unknown system 'zookeper'"),
+        ("n1=zookeper", "unknown system 'zookeper'"),
+        ("n1=", "'n1=' is missing a host or a system in 'n1='"),
+        ("=zookeeper", "is missing a host or a system in '=zookeeper'"),
+        ("n1=zookeeper,", "is missing a host or a system in ''"),
+        ("zookeeper,onethrone", "names two systems for the whole cluster"),
+        ("n1=zookeeper,n1=onethrone", "assigns two systems to n1"),
     ],
 )
 def test_an_option_that_makes_no_sense_is_refused(arguments: str, message: str) -> None:
@@ -258,5 +267,5 @@ def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> Non
 
 def test_the_systems_come_from_the_servers_of_a_violation_and_not_from_its_words() -> None:
     violation = Violation("votes", text := "a voted for a leader (op 3)", [3], ["a"], [], 0)
-    assert name_systems(violation, {"a": "A", "leader": "B"}) == f"{text}; involved: a (A)"
+    assert name_systems(violation, {"a": "A", "leader": "B"}) == f"{text}; servers involved: a (A)"
     assert name_systems(violation, {}) == text

@@ -74,10 +74,10 @@ def test_every_command_and_plan_reads_the_same_system(
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ("nats@", "'nats@' is not a system"),
-        ("etcd/election_ms", "'election_ms' is not KEY=VALUE"),
-        ("onethrone@3.5", "onethrone has no releases to choose from"),
-        ("zookeeper,n3=onethrone/tick_ms=1", "all servers have the same settings"),
+        ("nats@", "'nats@' is not a valid system"),
+        ("etcd/election_ms", "'election_ms' must have the form KEY=VALUE"),
+        ("onethrone@3.5", "onethrone does not support choosing a version"),
+        ("zookeeper,n3=onethrone/tick_ms=1", "cannot be given for a single host"),
     ],
 )
 def test_every_command_and_plan_refuses_in_the_same_words(
@@ -118,4 +118,4 @@ def test_a_log_is_tried_with_an_installed_system(tmp_path: Path, capsys: pytest.
     with pytest.raises(SystemExit) as process:
         main(["system", "check", "etcd", "--log", str(log)])
     assert process.value.code == 0
-    assert "line 1: leads term 8" in capsys.readouterr().out
+    assert "line 1: is leader in term 8" in capsys.readouterr().out

@@ -124,7 +124,7 @@ def test_a_server_may_tell_its_release_itself() -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "beginning"), [("3.3.8", "kv1: etcd 3.3.8 is older"), ("3.4.0", "compose.yaml: no")]
+    ("version", "beginning"), [("3.3.8", "kv1: etcd 3.3.8 is older"), ("3.4.0", "compose.yaml: failovers cannot")]
 )
 def test_unreadable_settings_stop_a_first_boot(version: str, beginning: str) -> None:
     logs, path = etcd_logs(version), Path("compose.yaml")
@@ -140,5 +140,5 @@ def test_unreadable_settings_stop_a_first_boot(version: str, beginning: str) -> 
 def test_a_system_file_needs_a_version_number(tmp_path: Path) -> None:
     text = "start = 'thingd'\npatterns.leads = 'leads'\noldest_releases = [{ product = 'Thing', version = 'new' }]"
     (path := tmp_path / "thing.toml").write_text(text)
-    with pytest.raises(UsageError, match="oldest_releases: each needs a product and a version"):
+    with pytest.raises(UsageError, match="oldest_releases: each entry needs a product and a version"):
         registry.load(str(path))

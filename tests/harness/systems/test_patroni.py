@@ -66,7 +66,7 @@ def test_only_strict_mode_with_flushed_commits_guarantees_no_loss(
     ],
 )
 def test_a_setting_from_which_a_wrong_guarantee_would_follow_is_refused(name: str, value: object) -> None:
-    with pytest.raises(UsageError, match=f"{name}: needs"):
+    with pytest.raises(UsageError, match=f"{name}: must be"):
         profile(**{name: value})
 
 

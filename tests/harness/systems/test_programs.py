@@ -132,7 +132,7 @@ def test_an_uploaded_folder_has_nothing_from_outside_and_no_results(tmp_path: Pa
 
 @pytest.mark.parametrize("path", ["/nowhere/thingd", "/dev/zero"])
 def test_only_files_and_folders_are_uploaded(path: str) -> None:
-    with pytest.raises(UnavailableProgram, match=f"there is no file or folder {path} to upload"):
+    with pytest.raises(UnavailableProgram, match=f"cannot upload {path}: no such file or folder"):
         fetched(Program("thingd", upload=path), HOST)
 
 
@@ -142,7 +142,7 @@ def test_a_colleague_learns_that_a_run_comes_without_its_uploads(tmp_path: Path)
         fetched(program, HOST)
     for name in ("history.jsonl", "plan.toml"):
         (tmp_path / name).touch()
-    with pytest.raises(UnavailableProgram, match="Ask its sender for the build"):
+    with pytest.raises(UnavailableProgram, match="ask whoever sent you the run"):
         fetched(program, HOST)
 
 
@@ -159,7 +159,9 @@ def test_a_conda_release_comes_with_its_libraries_and_then_needs_no_channel(
     add_conda_package(channel, "libthing", "2", {"lib/libthing.so": "new"}, ["__glibc >=2.34"])
     for version in ("1.9", "1.10", "1.12"):
         add_conda_package(channel, "thing", version, {"bin/thingd": f"{version} in {PLACEHOLDER}"}, ["libthing"])
-    with pytest.raises(UnavailableProgram, match=r"has no thing 1.11\n  The nearest releases: 1.9, 1.10, 1.12\.$"):
+    with pytest.raises(
+        UnavailableProgram, match=r"has no thing 1.11\n  The closest available releases are 1.9, 1.10, 1.12\.$"
+    ):
         fetched(Program("thingd", conda="thing", version="1.11"), HOST).__enter__()
     for _ in ("online", "offline"):
         with fetched(Program("thingd", conda="thing", version="1.10"), HOST) as tree:
@@ -194,8 +196,8 @@ def test_a_pypi_release_comes_with_its_dependencies_for_the_host(
     ("index", "version", "message"),
     [
         (True, "2.0", r"the index http://127.0.0.1:9/simple/thing/ cannot be reached: Connection refused\n"),
-        (False, "2.0", r"has no thing 2.0\n  The nearest releases: 1.0\.$"),
-        (True, "1.0", r"the build of thing 1.0, .* failed .*\n  thing.h was not found\n"),
+        (False, "2.0", r"has no thing 2.0\n  The closest available releases are 1.0\.$"),
+        (True, "1.0", r"building thing 1.0 .* failed .*\n  thing.h was not found\n"),
     ],
 )
 def test_an_error_has_the_reason_why_pip_failed(
@@ -218,14 +220,14 @@ def test_an_error_has_the_reason_why_pip_failed(
 @pytest.mark.parametrize(
     ("entry", "message"),
     [
-        ('x = "build/x"', 'needs a table, as in { upload = "build/x" }'),
+        ('x = "build/x"', 'must be a table such as { upload = "build/x" }'),
         ('x = { cnoda = "x" }', "did you mean conda?"),
-        ('x = { conda = "x", pypi = "x" }', "needs only one of"),
-        ('x = { conda = "bioconda::x" }', "conda needs the name of a package"),
-        ('x = { pypi = "--index-url=http://elsewhere" }', "pypi needs the name of a package"),
-        ('x = { pypi = "x", version = ">=1" }', "version needs one release"),
-        ('x = { debian = "x", version = "1" }', "version needs conda, pypi or upload"),
-        ('"a/x" = { upload = "x" }', "needs the name of a command or library"),
+        ('x = { conda = "x", pypi = "x" }', "can have only one of"),
+        ('x = { conda = "bioconda::x" }', "conda must be a package name"),
+        ('x = { pypi = "--index-url=http://elsewhere" }', "pypi must be a package name"),
+        ('x = { pypi = "x", version = ">=1" }', "version must be an exact version"),
+        ('x = { debian = "x", version = "1" }', "`version` only works with conda, pypi or upload"),
+        ('"a/x" = { upload = "x" }', "the key must be the name of a command or library"),
     ],
 )
 def test_a_bad_entry_is_refused_with_its_line(tmp_path: Path, entry: str, message: str) -> None:

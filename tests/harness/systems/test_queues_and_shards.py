@@ -105,7 +105,7 @@ def test_rabbitmq_servers_that_wait_to_be_clustered_get_a_queue(served: images.R
     image, login = served.push(images.rabbitmq(), "broker"), {"USER": "shop", "PASS": "open-sesame"}
     variables = {f"RABBITMQ_DEFAULT_{key}": value for key, value in login.items()} | {"RABBITMQ_ERLANG_COOKIE": "c"}
     output, run = run_compose({f"mq{n}": {"image": image, "environment": variables} for n in (1, 2, 3)}, KILL)
-    assert "the subject is the quorum queue onethrone" in output
+    assert "the run tests the quorum queue onethrone" in output
     assert 95 <= run["bounds"]["convergence_s"] <= 98, "from the default net_ticktime of 60 s"
 
 

@@ -41,11 +41,11 @@ def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("zookeper", "there is no 'zookeper' (there are: consul, etcd, "),
+        ("zookeper", "unknown system 'zookeper' (available: consul, etcd, "),
         ("tests.toys.nowhere:Claimant", "cannot be imported"),
         ("tests.toys.claimant:Nobody", "tests.toys.claimant has no class 'Nobody'"),
-        ("tests.toys.claimant:SERVER", "is not a system"),
-        ("tests.toys.claimant:", "is not a system"),
+        ("tests.toys.claimant:SERVER", "is not a valid system"),
+        ("tests.toys.claimant:", "is not a valid system"),
     ],
 )
 def test_what_is_no_system_is_refused_with_what_there_is(name: str, message: str) -> None:

@@ -26,8 +26,8 @@ def checked_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 def test_it_comes_to_a_verdict_and_is_spoken_of_in_its_own_words(checked_run: dict[str, Any]) -> None:
     assert checked_run["valid"] is not False
     assert sum(checked_run["counts"]["faults_verified"].values()) >= 3
-    assert "leads term " in checked_run["progress"]
-    assert "leads epoch " not in checked_run["progress"]
+    assert "became leader in term " in checked_run["progress"]
+    assert "became leader in epoch " not in checked_run["progress"]
     folder = Path(checked_run["run"])
     assert folder.parent.name == "claimant"
     assert f'[system."{NAME}"]\nport = 7000\n' in (folder / "plan.toml").read_text()
@@ -46,7 +46,7 @@ def test_without_clients_durability_is_not_checked_and_the_report_says_so(checke
     results = json.loads((folder / "results.json").read_text())["results"]
     assert not results["durability"]["checked"]
     assert results["unique-leader"]["checked"]
-    assert "not judged: claimant has no client that could write and read" in (folder / "report.html").read_text()
+    assert "not checked: Onethrone has no read/write client for claimant" in (folder / "report.html").read_text()
     assert "durability" in checked_run["untestable"]["guarantees"]
     assert "acknowledged" not in checked_run["summary"]
     assert not [op for op in read(folder) if isinstance(op.process, int)]

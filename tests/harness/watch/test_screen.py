@@ -153,8 +153,8 @@ def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(s
     assert any(line.startswith("n2  down") for line in rows)
     assert any(line.startswith("n5  LEADING") for line in rows)
     assert any(line.startswith("faults   f1 partition n1") for line in rows)
-    assert any("storm: faults overlap" in line and "seed 7" in line for line in rows)
-    assert any(line.startswith("so far   no violation found · 1 epoch · 1 fault verified") for line in rows)
+    assert any("fault phase: faults may overlap" in line and "seed 7" in line for line in rows)
+    assert any(line.startswith("so far   no violations found · 1 epoch · 1 fault verified") for line in rows)
     for n in range(5):
         staged.send(f"log line {n}")
     staged.until("line 4", "logged lines")
@@ -182,7 +182,7 @@ def test_a_violation_is_seen_while_the_run_goes_on(stage: Stage) -> None:
     staged.append("controller", "info", "phase", {"phase": "storm"}, after_s=5)
     terminal = staged.terminal
     staged.until("1 violation found", "the second leader of epoch 1")
-    assert terminal.shows("epoch 1 has two established leaders: n5")
+    assert terminal.shows("epoch 1 had two leaders: n5")
 
 
 def test_a_narrower_terminal_gets_narrower_lines_and_no_remains(stage: Stage) -> None:
@@ -201,7 +201,7 @@ def test_a_narrower_terminal_gets_narrower_lines_and_no_remains(stage: Stage) ->
         assert sum(line.startswith("n5 ") for line in terminal.screen) == 1
         assert sum("─" in line for line in terminal.screen) == 1
     terminal.resize(100, 6)
-    terminal.until(lambda: terminal.shows("no violation found") and len(terminal.screen) <= 6, "a low terminal")
+    terminal.until(lambda: terminal.shows("no violations found") and len(terminal.screen) <= 6, "a low terminal")
     assert terminal.shows("more servers")
 
 

@@ -116,7 +116,7 @@ def test_a_client_that_opens_nowhere_is_refused(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(custom, "FIRST_OPEN_S", 0.1)
     workload, _ = create(Refused, deadline_s=0.1)
-    with pytest.raises(UsageError, match="Refused opens on no host"):
+    with pytest.raises(UsageError, match="Refused could not connect to any host"):
         workload.start()
     workload.stop()
 
@@ -125,7 +125,7 @@ def test_a_client_that_opens_nowhere_is_refused(monkeypatch: pytest.MonkeyPatch)
     ("methods", "why"),
     [
         ({"generate": lambda self: 1 / 0}, "ZeroDivisionError"),
-        ({"generate": lambda self: "put"}, "a name and a value"),
+        ({"generate": lambda self: "put"}, "must be a (name, value) pair"),
         ({"invoke": lambda self, op: 7}, "assign the result to op.value"),
     ],
 )

@@ -84,7 +84,7 @@ def test_a_follower_that_lags_is_asked_until_it_has_caught_up(run: Run) -> None:
 def test_a_follower_that_stays_behind_has_no_final_read(run: Run) -> None:
     run.replicas.behind, run.replicas.copies["n3"] = {"n3"}, {1}
     assert run.finish() == {
-        "n3": "read_all lacks 3 committed values (the first is 2); the server may not have caught up"
+        "n3": "read_all is missing 3 committed values (the first is 2); the server may not have caught up"
     }
     assert "n3" not in run.final_reads()
 
@@ -105,7 +105,7 @@ def test_values_that_no_server_has_are_lost(run: Run) -> None:
 
 def test_a_read_all_that_stops_after_one_page_loses_nothing(run: Run) -> None:
     run.replicas.listing = lambda host: {*sorted(run.replicas.copies[host])[-2:]}
-    assert "(the first is 1), but read finds that one" in run.finish()["n1"]
+    assert "(the first is 1), but read finds that value" in run.finish()["n1"]
     assert run.final_reads() == {}
 
 

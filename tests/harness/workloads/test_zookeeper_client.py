@@ -68,7 +68,7 @@ def test_no_session_means_that_nothing_can_have_happened(pair: Pair, answer: byt
     ours, theirs = pair
     theirs.sendall(answer)
     theirs.shutdown(socket.SHUT_WR)
-    with pytest.raises(OperationFailed, match="no session"):
+    with pytest.raises(OperationFailed, match="could not open a session"):
         ZooKeeperClient.connect(ours, 10)
     assert ours.fileno() == -1, "the connection is closed, not leaked"
 

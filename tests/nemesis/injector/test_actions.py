@@ -14,9 +14,9 @@ from onethrone.nemesis.injector.operations import Operations
 
 
 def test_an_incomplete_action_is_refused_and_so_is_a_second_one_for_a_request() -> None:
-    with pytest.raises(TypeError, match="the action Idle lacks do, apply, undo"):
+    with pytest.raises(TypeError, match="the action Idle does not define do, apply, undo"):
         type("Idle", (Action,), {})
-    with pytest.raises(TypeError, match="PauseAction and Nap both do 'pause'"):
+    with pytest.raises(TypeError, match="PauseAction and Nap both handle 'pause'"):
         type("Nap", (PauseAction,), {"do": "pause"})
     assert ACTIONS["pause"] is PauseAction
 
@@ -26,7 +26,7 @@ def test_the_watchdog_has_the_commands_of_a_fault_until_that_is_undone(tmp_path:
     host = Host(str(tmp_path), lambda *_, **__: None, lambda *_: None, states.append)
     host.undo_commands["f1"] = [["touch", str(tmp_path / "undone")], ["sh", "-c", "echo busy; exit 1"]]
     host.update_watchdog()
-    assert watchdog.heal(states[-1], 0.0) == ["a fault is still in force (`sh -c echo busy; exit 1`: busy)"]
+    assert watchdog.heal(states[-1], 0.0) == ["a fault is still active (`sh -c echo busy; exit 1`: busy)"]
     assert (tmp_path / "undone").exists()
     list(Operations(host).operation({"do": "undo", "fault": "f1"}))
     assert states[-1]["commands"] == []

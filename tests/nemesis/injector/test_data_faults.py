@@ -208,7 +208,7 @@ def test_damage_lands_in_the_content_of_a_file_that_matters(injector: Injector) 
 
 @pytest.mark.parametrize(
     ("params", "error"),
-    [({"file": "myid"}, "matches 'myid' and has content; it has: wal/log"), ({"offset": 800}, "has 800 bytes")],
+    [({"file": "myid"}, "that matches 'myid'; files found: wal/log"), ({"offset": 800}, "has 800 bytes")],
 )
 def test_a_fault_that_would_hit_nothing_fails_before_the_kill(
     injector: Injector, params: dict[str, Any], error: str
@@ -238,7 +238,7 @@ def test_nothing_outside_the_data_directory_changes(injector: Injector, tmp_path
     os.mkfifo(injector.data / "pipe")
     injector.start()
     for file in ("link", "second-name", "folder/precious", "../../outside/precious", "pipe"):
-        with pytest.raises(Refused, match="no file"):
+        with pytest.raises(Refused, match="no non-empty file"):
             injector.change("truncate", file=file)
     injector.change("wipe")
     injector.ask("undo-all")
@@ -251,7 +251,7 @@ def test_only_a_directory_below_the_runs_folder_is_changed(injector: Injector, t
     (tmp_path / "outside" / "x").mkdir(parents=True)
     (injector.run / "link").symlink_to(tmp_path / "outside")
     injector.start(path=path)
-    with pytest.raises(Refused, match=r"not below|symbolic link|injector's own"):
+    with pytest.raises(Refused, match=r"is outside|symbolic link|injector's own"):
         injector.change("bitflip", file="no-such-file")
     assert injector.events == []
 
@@ -259,7 +259,7 @@ def test_only_a_directory_below_the_runs_folder_is_changed(injector: Injector, t
 def test_an_attached_server_is_refused(injector: Injector) -> None:
     injector.start()
     injector.host.servers["server"].attached = True
-    with pytest.raises(Refused, match="somebody else's"):
+    with pytest.raises(Refused, match="attached server"):
         injector.change("wipe")
 
 
@@ -280,7 +280,7 @@ def test_a_new_server_on_a_used_host_starts_empty_and_is_held_by_the_faults_of_t
     assert injector.ask("start")["held_down_by"] == ["f1"]
     assert "on_probation" not in injector.ask("undo", fault="f1")
     wait_for((injector.run / "new").exists, "the new server runs")
-    with pytest.raises(Refused, match="runs already"):
+    with pytest.raises(Refused, match="already running"):
         injector.ask("define", server=new, empty=True)
 
 

@@ -127,8 +127,8 @@ def test_when_the_watchdog_is_gone_no_fault_is_begun_that_nobody_would_heal() ->
         watchdog = int(hosts.sh("n1", f"pgrep -P {daemon} -f '[i]njector.pyz'"))
         hosts.sh("n1", f"kill -9 {watchdog}")
         wait_for(lambda: hosts.state("n1", watchdog) == "", "the watchdog has died of it")
-        assert "the watchdog is gone" in hosts.refused("n1", "net", fault="f1", links=DROP)
-        assert "the watchdog is gone" in hosts.refused("n1", "pause", fault="f2")
+        assert "because the watchdog" in hosts.refused("n1", "net", fault="f1", links=DROP)
+        assert "because the watchdog" in hosts.refused("n1", "pause", fault="f2")
         assert hosts.ask("n1", "status")["faults"] == []
         assert hosts.table("n1") == ""
 
@@ -163,7 +163,7 @@ def without_nft(hosts: Ensemble) -> Iterator[None]:
 
 def test_a_fault_that_did_not_begin_does_not_begin_with_the_next_one(one: Ensemble) -> None:
     with without_nft(one):
-        assert "nft cannot be started" in one.refused("n1", "net", fault="f1", links=DROP)
+        assert "cannot start nft" in one.refused("n1", "net", fault="f1", links=DROP)
     assert one.ask("n1", "net", fault="f2", links={"10.42.0.8": {"drop": True}}) == {"rules": 1}
     assert "f1 " not in one.sh("n1", "nft list ruleset")
 
@@ -246,14 +246,14 @@ def survive_garbage(hosts: Ensemble) -> None:
     for line, says in [
         (b"garbage \xff\x00", "this line is not a JSON object"),
         (b"[1, 2]", "this line is not a JSON object"),
-        (b'{"do": "ping"}', "a request needs an id"),
-        (b'{"id": "x", "do": "ping"}', "a request needs an id"),
-        (b'{"id": 1, "do": "dance"}', "there is no request 'dance'; there are: start, define, attach, "),
-        (b'{"id": 2, "do": "net"}', "fault: None is not an id"),
-        (b'{"id": 3, "do": "ping", "at": 99999999999999999}', "at most a second is allowed"),
+        (b'{"do": "ping"}', "a request needs an integer id"),
+        (b'{"id": "x", "do": "ping"}', "a request needs an integer id"),
+        (b'{"id": 1, "do": "dance"}', "unknown request 'dance'; valid requests: start, define, attach, "),
+        (b'{"id": 2, "do": "net"}', "fault: None is not a valid id"),
+        (b'{"id": 3, "do": "ping", "at": 99999999999999999}', "the limit is 1 s"),
         (b'{"id": 4, "do": ["ping"]}', 'a request needs a string in "do"'),
-        (b'{"id": 5, "do": "kill", "fault": "f1", "name": {}}', "no server {} was ever started here"),
-        (b'{"id": 6, "do": "tail", "stream": 1}', "a tail needs a stream and a path"),
+        (b'{"id": 5, "do": "kill", "fault": "f1", "name": {}}', "no server {} has been started on this host"),
+        (b'{"id": 6, "do": "tail", "stream": 1}', "a tail request needs a stream, a path"),
     ]:
         process.send_line(line)
         answer = answered()
@@ -297,9 +297,9 @@ def test_two_injectors_cannot_hold_one_host_and_a_second_of_the_same_folder_is_t
     ("arguments", "says"),
     [
         ("serve --dir /proc/nowhere", "--dir: /proc/nowhere: No such file"),
-        ("serve --dir /run/x --heal-after 0", "--heal-after: 0 is not from 0.2"),
+        ("serve --dir /run/x --heal-after 0", "--heal-after: 0 is not between 0.2"),
         (f"serve --dir /run/{'x' * 120}", "too long for a Unix socket"),
-        ("attach --dir /run/none", "there is no injector at /run/none/socket"),
+        ("attach --dir /run/none", "cannot connect to the injector at /run/none/socket"),
     ],
 )
 def test_wrong_usage_is_one_clear_line(one: Ensemble, arguments: str, says: str) -> None:

@@ -208,5 +208,5 @@ def test_no_undo_of_a_dns_fault_succeeds_while_the_resolver_is_silent(
         records = {"names": {"db": ["n1"]}, "addresses": {"n1": "10.42.0.1"}}
         fault = {"hosts": ["n1"], "answer": "nxdomain"}
         for operation in (names.set_records(records), names.begin("f1", fault), names.undo("f1"), names.undo("f1")):
-            with pytest.raises(Refused, match="does not answer"):
+            with pytest.raises(Refused, match="is not responding"):
                 list(map(time.sleep, operation))

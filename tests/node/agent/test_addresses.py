@@ -189,7 +189,7 @@ def test_lookups_are_bounded_and_forgotten(names: Names, monkeypatch: pytest.Mon
         for name in ("zk7", "zk8"):
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(resolver.resolve((name, PORT)), 0.01)
-        with pytest.raises(OSError, match="2 lookups of names outside the configuration are under way"):
+        with pytest.raises(OSError, match="2 DNS lookups of names outside the configuration are already in progress"):
             await resolver.resolve(("zk9", PORT))
         names.answers.set()
         names.addresses_of["zk9"] = ["127.0.0.1"]
@@ -246,7 +246,7 @@ def test_a_server_listens_on_the_addresses_of_its_name_that_the_host_has(names: 
         await w.until(lambda: w.delivered)
         assert w.delivered == [Connected(1)]
         assert len(w.lines) == 4, "two addresses are absent, for two ports"
-        assert "election port: zk1 has the address fd00:1::1, which this host does not have" in w.lines[0]
+        assert "election port: zk1 resolves to fd00:1::1, which is not an address of this host" in w.lines[0]
         w.links.close()
         with socket.create_server((f"{net}.1", PORT)):
             names.addresses_of["zk1"] = [f"{net}.2", f"{net}.1"]

@@ -109,7 +109,7 @@ def test_a_wrong_configuration_ends_with_254_and_one_line_that_names_it(one: One
     )
     done = one.run("--bug", "no-such-bug")
     assert done.returncode == 254
-    assert "no bug is called 'no-such-bug'" in done.stderr
+    assert "unknown planted bug 'no-such-bug'" in done.stderr
     assert done.stderr.count("\n") == 1
     assert one.run("--nonsense").returncode == 254
     one.config.write_text(one.config.read_text().replace("soon", "200"))
@@ -134,7 +134,7 @@ def test_a_damaged_log_ends_with_254_and_one_line_that_names_file_and_offset(one
     done = one.run()
     assert done.returncode == 254
     assert re.search(
-        rf"{log}: damaged at offset {'[0-9]{3}' if last else 19}, in a record that was synced", done.stderr
+        rf"{log}: corrupt at offset {'[0-9]{3}' if last else 19}, in a record that was synced", done.stderr
     )
     assert done.stderr.count("\n") == 1
     assert log.read_bytes() == data

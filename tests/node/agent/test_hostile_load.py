@@ -290,7 +290,7 @@ def test_10_000_bad_connections_add_a_few_lines_to_the_log_and_nothing_to_the_jo
     with Watched(three, *three.hosts) as watched:
         at_the_same_time(*(unknown_peers for _ in range(4)))
     watched.nothing_happened()
-    left_out = r"(\d+) more warnings were left out"
+    left_out = r"(\d+) more warnings were suppressed"
     three.wait_for("the count", lambda: sum(map(int, re.findall(left_out, three.log(leader)))) > 9000)
     added = three.log(leader)[len(before) :]
     windows = 2 + (time.monotonic() - started_at) / WINDOW_S
@@ -333,4 +333,4 @@ def test_clients_with_values_of_a_megabyte_at_a_follower_cost_it_nothing(three: 
         at_the_same_time(*(lambda number=number: writes(number) for number in range(20)))
     watched.nothing_happened()
     for host in three.hosts:
-        assert "does not read" not in three.log(host)
+        assert "is not reading" not in three.log(host)

@@ -158,7 +158,7 @@ def test_a_disk_that_another_hand_changed_between_two_starts_is_noticed(tmp_path
     journaled.create(2)
     journaled.disk.log.clear()  # the last input may have left its transaction unwritten, but not the one before
     journaled.start()
-    with pytest.raises(JournalError, match="does not follow from the journal"):
+    with pytest.raises(JournalError, match="do not match the journal"):
         same(tmp_path / "journal")
 
 
@@ -225,7 +225,7 @@ def test_a_server_starts_after_a_last_checksum_that_is_not_ascii_and_reading_nam
     *before, last = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(before) + last[:9] + b"\xff" + last[10:])
     journaled.start()
-    with pytest.raises(JournalError, match=f":{len(before) + 1}: changed"):
+    with pytest.raises(JournalError, match=f":{len(before) + 1}: this line was modified"):
         entries(path)
 
 

@@ -200,7 +200,7 @@ def test_a_peer_that_does_not_read_is_lost_at_a_bound_and_a_snapshot_may_pass_it
                 w.links.send(packet)
             await w.until(lambda: len(w.delivered) == 3)
             assert isinstance(w.delivered[2], Lost)
-            assert "it does not read" in w.delivered[2].reason
+            assert "the peer is not reading" in w.delivered[2].reason
             assert len(w.lines) == 1
             writer.close()
 
@@ -263,7 +263,7 @@ def test_a_reader_that_has_stopped_holds_up_requests_for_half_the_patience_at_mo
             await w.until(lambda: any(isinstance(event, Lost) for event in w.delivered))
             lost = [event for event in w.delivered if isinstance(event, Lost)]
             assert [event.conn for event in lost] == [2]
-            assert "it does not read" in lost[0].reason
+            assert "the peer is not reading" in lost[0].reason
             stopped.close()
             other.close()
 

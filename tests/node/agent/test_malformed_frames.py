@@ -37,7 +37,7 @@ STALL_SHARE = 0.02
 MEMORY_GROWTH_MAX = 8 * 1024 * 1024
 CLOSED_DEADLINE_S = 60.0
 CLOSING = re.compile(r" WARN  (closing|Closing) ")
-LEFT_OUT = re.compile(r"(\d+) more warnings were left out")
+LEFT_OUT = re.compile(r"(\d+) more warnings were suppressed")
 
 
 def initial(rng: random.Random) -> bytes:

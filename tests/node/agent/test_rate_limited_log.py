@@ -15,7 +15,7 @@ def test_warnings_over_the_budget_are_counted_and_the_count_is_logged_when_the_w
     assert lines == [*(f"WARN {number}" for number in range(BURST)), "ERROR of another level"]
     now[0] += WINDOW_S
     limited_log.flush()
-    assert lines[BURST + 1 :] == ["WARN 7 more warnings were left out, to keep this log short"]
+    assert lines[BURST + 1 :] == ["WARN 7 more warnings were suppressed to keep this log short"]
     limited_log.log("WARN", "again")
     assert lines[-1] == "WARN again"
 

@@ -179,7 +179,7 @@ def test_any_changed_byte_of_any_synced_record_is_refused_with_file_and_offset(
         for at in range(begin, end - MARKER if begin else end):
             changed = data[:at] + bytes([data[at] ^ bit]) + data[at + 1 :]
             log.write_bytes(changed)
-            with pytest.raises(StorageError, match=f"damaged at offset {begin}[:,]") as caught:
+            with pytest.raises(StorageError, match=f"corrupt at offset {begin}[:,]") as caught:
                 restart(tmp_path)
             assert caught.value.file == str(log)
             assert log.read_bytes() == changed
@@ -193,7 +193,7 @@ def test_a_synced_record_that_became_zeros_is_refused(tmp_path: Path) -> None:
     write(tmp_path, AppendTxns((txn(2, bytes(2000)),)))
     data = log.read_bytes()
     log.write_bytes(data[:begin] + bytes(len(data) - MARKER - begin) + data[-MARKER:])
-    with pytest.raises(StorageError, match=f"damaged at offset {begin}, in a record that was synced"):
+    with pytest.raises(StorageError, match=f"corrupt at offset {begin}, in a record that was synced"):
         restart(tmp_path)
 
 
@@ -232,7 +232,7 @@ def test_a_log_that_is_missing_beside_epochs_is_not_taken_for_an_empty_one(tmp_p
     storage.close()
     os.unlink(tmp_path / "version-2" / "txnlog")
     again = Storage(str(tmp_path), lambda *_: None)
-    with pytest.raises(StorageError, match="txnlog: it is missing, and there are epochs"):
+    with pytest.raises(StorageError, match="txnlog: the log is missing, although the epoch files exist"):
         again.load()
     again.close()
 
@@ -247,7 +247,7 @@ def test_a_folder_that_zookeeper_wrote_is_refused(tmp_path: Path) -> None:
 def test_a_folder_in_use_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(onethrone.node.agent.storage, "_LOCK_WAIT_S", 0.05)
     storage, _ = start(tmp_path)
-    with pytest.raises(StorageError, match="another server is running"):
+    with pytest.raises(StorageError, match="another server is using"):
         restart(tmp_path)
     storage.close()
     assert restart(tmp_path) == EMPTY

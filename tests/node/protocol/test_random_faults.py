@@ -88,5 +88,5 @@ def test_the_catalog_names_its_bugs_and_nothing_else() -> None:
     assert {"forgets-epoch", "half-quorum", "never-steps-down"} <= set(names())
     for name in names():
         assert issubclass(load(name), Server)
-    with pytest.raises(KeyError, match="no bug is called 'nosuch'"):
+    with pytest.raises(KeyError, match="unknown planted bug 'nosuch'"):
         load("nosuch")

@@ -36,7 +36,7 @@ def headers() -> dict[str, str]:
     ports = re.findall(r'\bhttp"?\s*[:=]\s*(-?\d+)', config)
     server.port = int(agent.option("-http-port") or agent.option("--http-port") or ["8500", *ports][-1])
     if server.port not in agent.ports:
-        raise on_host.NotRunning(f"consul does not listen for HTTP without TLS (port {server.port})")
+        raise on_host.NotRunning(f"Consul is not listening for plain HTTP on port {server.port}")
     server.host = agent.address(server.port)
     tokens = re.findall(r'\b(?:initial_management|master|acl_master_token)"?\s*[:=]\s*"([^"]+)', config)
     token = "".join(tokens[-1:]) or agent.secret("CONSUL_HTTP_TOKEN")
@@ -128,7 +128,7 @@ def settings() -> None:
     try:
         agent = request("GET", "agent/self")
     except (OSError, http.client.HTTPException) as error:
-        sys.exit(f"it does not show its status, or needs a token that is not in its configuration: {error}".strip())
+        sys.exit(f"cannot read Consul's status; it may need a token that is not in its configuration: {error}".strip())
     member, timeout = agent["Member"], re.fullmatch(r"(\d+)s", agent["DebugConfig"]["ConsulRaftElectionTimeout"])
     answer = {
         "settings": {"raft_multiplier": int(timeout[1])} if timeout else {},
@@ -141,7 +141,7 @@ def settings() -> None:
     except (OSError, http.client.HTTPException) as error:
         server.close()
         if re.search("(?i)permission denied|acl not found", str(error)):
-            answer["no_clients"] = "its keys need a token that is not in its configuration"
+            answer["no_clients"] = "Consul's KV store needs a token that is not in its configuration"
     print(json.dumps(answer))
 
 

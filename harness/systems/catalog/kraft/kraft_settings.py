@@ -26,7 +26,7 @@ def main() -> None:
     processes = on_host.find_all("java", "kafka.Kafka")
     config = next((own for own in map(properties, processes) if "process.roles" in own), None)
     if config is None:
-        sys.exit("no process has a configuration with process.roles")
+        sys.exit("found no Kafka process whose configuration sets process.roles")
     name = config.get("controller.listener.names", "CONTROLLER").partition(",")[0]
     answer = {
         "settings": {short.replace(".", "_"): int(config[key]) for short, key in KEYS.items() if key in config},
@@ -34,7 +34,12 @@ def main() -> None:
         "votes": "controller" in config["process.roles"],
         "voters": config.get("controller.quorum.voters", "").count("@"),
         "no_clients": "Onethrone has no client for Kafka",
-        "notes": ["the bound for Kafka follows from its documentation, and was never tried on a real Kafka"],
+        "notes": [
+            (
+                "the failover deadline for Kafka is derived from its documentation, and has not been tested against "
+                "a real Kafka cluster"
+            )
+        ],
     }
     print(json.dumps(answer))
 

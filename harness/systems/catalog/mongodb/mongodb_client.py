@@ -51,7 +51,7 @@ def mongod() -> on_host.Process:
             if process.ports and option(process, "replSet", "replSet(?:Name)?"):
                 return process
         time.sleep(0.1)
-    sys.exit("no mongod of a replica set listens on this host")
+    sys.exit("no replica set member (mongod) is listening on this host")
 
 
 def connect(member: str = "", **options: Any) -> MongoClient:

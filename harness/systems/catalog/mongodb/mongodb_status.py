@@ -46,11 +46,11 @@ def settings() -> None:
     process = on_host.find("mongod")
     name = option(process, "replSet", "replSet(?:Name)?").partition("/")[0]
     if not process.ports:
-        sys.exit("mongod does not listen yet")
+        sys.exit("mongod is not listening yet")
     if not name:
         answer: dict[str, Any] = {"votes": False}
     elif any(option(process, flag, "mode").startswith("require") for flag in ("tlsMode", "sslMode")):
-        answer = {"no_deadlines": "its servers accept only TLS, which Onethrone's client for MongoDB does not use"}
+        answer = {"no_deadlines": "the servers require TLS, which Onethrone's MongoDB client does not support"}
     else:
         answer = {"ports": mongod().ports, "client_port": mongod().ports[0], **of_replica_set()}
         answer.setdefault("settings", {})["replica_set"] = name
@@ -83,7 +83,9 @@ def of_replica_set() -> dict[str, Any]:
         answer["settings"]["extra_heartbeat_s"] = timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
     if not all(map(is_current, voters)):  # a majority of the voters can then be too few for a write
         answer["settings"] |= {"w": "1", "read_concern": "local", "all_voters_store": False}
-        answer["notes"] += ["an arbiter or a delayed member votes, so clients write with w = 1, and loss is not judged"]
+        answer["notes"] += [
+            ("an arbiter or a delayed member has a vote, so clients write with w = 1, and durability is not enforced")
+        ]
     return answer
 
 

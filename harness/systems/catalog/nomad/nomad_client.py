@@ -29,7 +29,7 @@ def headers() -> dict[str, str]:
     config = re.sub(r"(?m)^\s*(#|//).*", "", "\n".join(agent.read_all(path, ".hcl", ".json") for path in paths))
     server.port = int(["4646", *re.findall(r'\bhttp"?\s*[:=]\s*"?(\d+)(?![\d.])', config)][-1])
     if server.port not in agent.ports:
-        raise on_host.NotRunning(f"nomad does not listen on port {server.port}")
+        raise on_host.NotRunning(f"Nomad is not listening on port {server.port}")
     server.host, token = agent.address(server.port), agent.secret("NOMAD_TOKEN")
     return {"X-Nomad-Token": token} if token else {}
 
@@ -102,7 +102,7 @@ def settings() -> None:
     try:
         agent = request("GET", "agent/self")
     except (OSError, http.client.HTTPException) as error:
-        sys.exit(f"it does not show its status without TLS, or needs a token in NOMAD_TOKEN: {error}".strip())
+        sys.exit(f"cannot read Nomad's status; it may require TLS, or a token in NOMAD_TOKEN: {error}".strip())
     answer = {
         "settings": {"raft_multiplier": agent["config"]["Server"].get("RaftMultiplier") or 1},
         "ports": [int(agent["member"]["Tags"]["port"]), agent["member"]["Port"]],

@@ -38,7 +38,7 @@ def select(server: socket.socket, *condition: object) -> list[int]:
 def main() -> None:
     server = socket.socket(socket.AF_UNIX)
     if server.connect_ex("db.sock"):
-        sys.exit("ovsdb-server does not accept connections")
+        sys.exit("ovsdb-server is not accepting connections")
     for request, *argument in map(str.split, sys.stdin):
         if request == "write":
             transact(server, {"op": "insert", "row": {"value": int(argument[0])}})

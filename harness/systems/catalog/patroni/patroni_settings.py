@@ -84,7 +84,7 @@ def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
         if is_on(local.get(f"tags.{flag}")):
             return f"it has the tag {flag}"
         if local.get(f"tags.{flag}") is None and int(local.get(f"tags.{priority}", 1)) <= 0:
-            return f"its tag {priority} is not above 0"
+            return f"its tag {priority} is 0 or negative"
     return ""
 
 
@@ -108,7 +108,7 @@ def of_clients() -> tuple[dict[str, str], str]:
         return {"synchronous_commit": query("SHOW synchronous_commit")} | ({"proxy": via} if via else {}), ""
     except (OSError, psycopg2.Error) as error:
         is_locked = re.search("pg_hba|authentication|password|certificate", str(error))
-        return {}, f"PostgreSQL does not let Patroni's superuser in ({one_line(error)[-200:]})" if is_locked else ""
+        return {}, f"Patroni's superuser cannot log in to PostgreSQL ({one_line(error)[-200:]})" if is_locked else ""
 
 
 def reached(via: str = "") -> str:
@@ -179,9 +179,9 @@ def answer() -> dict[str, Any]:
         "eligible": not why,
         "decides": "raft.self_addr" in local,
         "coordinators": store_hosts(local),
-        "no_deadlines": "it is a standby cluster, which has no primary" if is_standby else "",
+        "no_deadlines": "this is a standby cluster, which has no primary" if is_standby else "",
         "no_clients": no_clients,
-        "notes": [f"Patroni never promotes {local.get('name')}: {why}"] if why else [],
+        "notes": [f"Patroni will never promote {local.get('name')}: {why}"] if why else [],
     }
 
 

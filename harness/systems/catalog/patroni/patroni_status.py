@@ -84,7 +84,7 @@ def wait() -> None:
     deadline = time.monotonic() + WAIT_S
     while answer() in ("not running", "unknown"):
         if time.monotonic() > deadline:
-            sys.exit("PostgreSQL does not accept connections")
+            sys.exit("PostgreSQL is not accepting connections")
         time.sleep(0.2)
 
 

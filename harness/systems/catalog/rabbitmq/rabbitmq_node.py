@@ -116,7 +116,9 @@ def existing_queue(wanted: str, members: int) -> str:
         one for one in fitting if wanted in (one, DEFAULT_QUEUE) and re.fullmatch(r"\w[\w.:-]{0,99}", one, re.ASCII)
     ):
         return str(queue)
-    raise OSError(f"declare a quorum queue on all {members} servers, and name it with --set queue=NAME")
+    raise OSError(
+        f"no suitable quorum queue was found; declare one on all {members} servers, and select it with --set queue=NAME"
+    )
 
 
 def own_name() -> str:
@@ -137,7 +139,7 @@ def join(queue: str, count: str, has_discovery: str) -> None:
         evaluate(_JOIN % {"first": re.sub(r"[^\w@.-]", "", first)})
     booted = evaluate(_BOOTED)
     if first not in booted or (has_discovery == "true" and len(booted) < int(count)):
-        raise OSError(f"only {', '.join(booted)} of {count} servers are in this server's cluster")
+        raise OSError(f"this server's cluster should have {count} servers, but has only {', '.join(booted)}")
     if len(booted) >= int(count) and evaluate(_DECLARE % (queue, len(booted))) not in ("new", "existing"):
         raise OSError(f"the queue {queue} could not be declared")
 
@@ -164,8 +166,8 @@ def settings(queue: str) -> None:
         "ports": [peer_port(server())],
         "names": [own],
         "unformed": not is_attached,
-        "no_clients": "" if evaluate(_MAY_LOG_IN) else "its default user cannot log in without TLS",
-        "notes": [f"the subject is the quorum queue {queue}" + ("" if is_attached else ", which Onethrone declares")],
+        "no_clients": "" if evaluate(_MAY_LOG_IN) else "RabbitMQ's default user cannot log in without TLS",
+        "notes": [f"the run tests the quorum queue {queue}" + ("" if is_attached else ", which Onethrone declares")],
     }
     print(json.dumps(answer))
 

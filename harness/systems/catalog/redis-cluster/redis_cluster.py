@@ -180,7 +180,7 @@ def form(members: str, others: str) -> None:
             call(servers[replica], "CLUSTER", "REPLICATE", nodes_of(servers[primary])[0].id)
     for one, server in servers.items():  # a primary votes only for a server that it knows as a replica
         if sum("slave" in node.flags for node in nodes_of(server)[1].values()) < len(servers) - len(shards):
-            raise OSError(f"{one} does not know all replicas yet")
+            raise OSError(f"{one} does not know about all replicas yet")
 
 
 if __name__ == "__main__":

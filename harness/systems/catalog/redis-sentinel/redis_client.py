@@ -101,7 +101,7 @@ def log_in(
         except redis.ResponseError:  # such as READONLY, which comes after the check of the login
             pass
         return connection
-    raise redis.AuthenticationError("none of the passwords in its variables and files lets a client in")
+    raise redis.AuthenticationError("none of the passwords in the server's environment and files was accepted")
 
 
 def connect(process: on_host.Process, probe: tuple[object, ...], timeout_s: float | None = None) -> Any:
@@ -182,7 +182,7 @@ class Driver:
         with contextlib.suppress(*_DENIED):
             if to_write and info(self._connection, "replication")["role"] != "master":
                 self._connection = None if self._via else self._connection
-                raise redis.ReadOnlyError("it is a replica")
+                raise redis.ReadOnlyError("the server is a replica")
 
     def answer(self, operation: str, value: str = "") -> str:
         """The line that answers a request."""

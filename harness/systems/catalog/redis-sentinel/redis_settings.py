@@ -72,14 +72,20 @@ def _of_server(process: on_host.Process) -> dict[str, Any]:
         endpoints = os.environ.get("ONETHRONE_SERVICES", "").split()
         proxies = (one for one in endpoints if _leads_here(process, one, about["run_id"]))
         settings["via"] = next(proxies, "Sentinel" if timeouts else "")
-        why = "lets it in" if sentinels.heard.is_set() else "announces itself to the primary; check their auth-pass"
-        answer["notes"] = [] if settings["via"] else [f"no client asks the Sentinels, since none of them {why}"]
+        why = (
+            "accepts the client's credentials"
+            if sentinels.heard.is_set()
+            else "announces itself to the primary; check their auth-pass"
+        )
+        answer["notes"] = (
+            [] if settings["via"] else [f"no client looks up the primary through Sentinel, because no Sentinel {why}"]
+        )
     if not (timeouts or os.environ.get("ONETHRONE_COORDINATORS") or processes(sentinels=True)):
-        answer["no_deadlines"] = "no Sentinel that watches these servers tells its timeouts"
+        answer["no_deadlines"] = "no Sentinel that monitors these servers reported its timeouts"
     try:
         connect(process, MAY_WRITE, TIMEOUT_S)
     except ERRORS as error:
-        answer["no_clients"] = f"no client may write: {error}"
+        answer["no_clients"] = f"clients are not allowed to write: {error}"
     return answer
 
 
@@ -87,7 +93,7 @@ def settings_in_force() -> dict[str, Any]:
     """A service that is neither has nothing to say."""
     servers, sentinels = processes(sentinels=False), processes(sentinels=True)
     if len(sentinels) > 1 or len(servers) > 1:
-        return {"no_deadlines": "a host runs several servers or several Sentinels, and a fault would hit them all"}
+        return {"no_deadlines": "a host runs several servers or several Sentinels, so a fault would hit all of them"}
     answer = _of_server(servers[0]) if servers and os.environ.get("ONETHRONE_ROLE") != "service" else {}
     for process in sentinels:
         command = ("SENTINEL", "masters")

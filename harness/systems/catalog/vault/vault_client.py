@@ -36,7 +36,7 @@ def server() -> Server:
     config = re.sub(r"(?m)^\s*(#|//).*", "", "\n".join(process.read_all(path, ".hcl", ".json") for path in paths))
     ports = [*map(int, re.findall(r'\baddress"?\s*[:=]\s*"[^"]*:(\d+)"', config)), 8200]
     if (port := next((port for port in ports if port in process.ports), None)) is None:
-        raise on_host.NotRunning("vault does not listen yet")
+        raise on_host.NotRunning("Vault is not listening yet")
     is_plain = "-dev" in process.argv or re.search(r'(?i)tls_disable"?\s*[:=]\s*"?(1|t)', config)
     return Server(process, config, port, not is_plain)
 
@@ -102,7 +102,7 @@ def unseal() -> None:
     if status["sealed"] and (
         status["recovery_seal"] or request("PUT", "sys/unseal", {"key": secrets()["key"]})["sealed"]
     ):
-        sys.exit("it is still sealed")
+        sys.exit("Vault is still sealed")
 
 
 def join(count: str) -> None:
@@ -113,7 +113,7 @@ def join(count: str) -> None:
     request("PUT", "sys/storage/raft/autopilot/configuration", {"server_stabilization_time": "1s"})
     servers = request("GET", "sys/storage/raft/configuration")["data"]["config"]["servers"]
     if sum(one["voter"] for one in servers) < int(count):
-        sys.exit("it has no vote yet")
+        sys.exit("this server is not a voter yet")
 
 
 def step_down() -> None:
@@ -137,9 +137,11 @@ def settings() -> None:
         "unformed": not status["initialized"],
     }
     if status["initialized"] and not secrets()["token"]:
-        answer["no_clients"] = "somebody else initialized it, and its servers have no VAULT_TOKEN"
+        answer["no_clients"] = "Vault was not initialized by Onethrone, and its servers have no VAULT_TOKEN"
     if status["initialized"] and not status["recovery_seal"]:
-        answer["no_restart"] = "it would stay sealed, since Onethrone does not have its unseal keys"
+        answer["no_restart"] = (
+            "Vault would stay sealed after a restart, because Onethrone does not have its unseal keys"
+        )
     print(json.dumps(answer))
 
 

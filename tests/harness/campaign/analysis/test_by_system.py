@@ -69,7 +69,7 @@ def campaign(tmp_path: Path) -> Path:
 def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_impact(
     campaign: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    headline = "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs. Committed values were lost in 1 of them."
+    headline = "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. In total, it failed in 2 of 3 runs."
     summary = summary_of(campaign)
     outputs = {
         "json": summary["summary"],
@@ -80,8 +80,8 @@ def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_impac
     }
     assert {name: text[: len(headline)] for name, text in outputs.items()} == dict.fromkeys(outputs, headline)
     assert command(capsys, "check", campaign)[1].splitlines()[:2] == [
-        "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs.",
-        "  Failure g1  Committed values were lost.",
+        headline,
+        "  Failure g1  Committed writes were lost.",
     ]
     assert [(row["system"], row["verdict"], row["failed"], row["runs"]) for row in summary["by_system"]] == [
         ("pysyncobj 0.3.14", "failed", 2, 3),
@@ -189,15 +189,15 @@ def test_a_passing_campaign_says_that_writes_were_lost_although_nobody_guarantee
     run = held("etcd 3.4.23")
     run.note_checked(check(history.write(tmp_path / "history.jsonl")))
     ending = terminal.result(read_results(counted_campaign(tmp_path / "n", TARGETS[:1], ("etcd", run))))
-    assert "Broken, but not claimed: durability in 1 run." in ending
-    assert "lost writes" not in ending
+    assert "not enforced: durability in 1 run" in ending
+    assert "whether writes are lost" not in ending
 
 
 def test_the_headline_counts_an_impact_in_all_failures_that_did_it(tmp_path: Path) -> None:
     runs = [violating("double-vote", "lost-write"), violating("leader-behind", "lost-write"), violating("no-leader")]
     verdict = read_results(counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))).verdict
-    assert verdict.summary.headline.endswith("failed in 3 of 3 runs. Committed values were lost in 2 of them.")
-    assert verdict.systems[0].outcome.startswith("Committed values were lost in 2 runs.")
+    assert re.search("were lost in 2 runs .* failed in 3 of 3 runs", verdict.summary.headline)
+    assert verdict.systems[0].outcome.startswith("Committed writes were lost in 2 runs.")
 
 
 def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None:
@@ -223,7 +223,7 @@ def test_a_shrunk_failure_has_its_case_and_a_command_to_finish_the_search(tmp_pa
     shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", attempt / "history.jsonl")
     for file in (attempt / "schedule.json", campaign / small / "search.json"):
         file.touch()
-    assert "stopped before it was shrunk" in summary_of(campaign)["failures"][0]["follow_up"]
+    assert "Use --resume to shrink" in summary_of(campaign)["failures"][0]["follow_up"]
     case = {"guarantee": "unique-leader", "folder": small, "run": f"{small}/runs/a/1"}
     result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "cases": [case]}
     with contextlib.closing(CampaignJournal(campaign)) as journal:
@@ -247,9 +247,9 @@ def test_a_passing_campaign_says_what_held_and_what_was_not_checked(
     page = (campaign / "report.html").read_text()
     for output in (page, command(capsys, "check", "-v", campaign)[1], markdown.markdown(read_results(campaign))):
         assert "stepping-down (tested in 1 of 2 runs)." in output
-        assert re.search("guarantees epochs and votes.*never put to the test", output)
+        assert re.search("guarantees epochs and votes.*not exercised", output)
     assert ("Lost writes were not checked for etcd 3.4.23." in page) is not with_client
-    assert ("Not tested  lost writes" in terminal.result(read_results(campaign))) is not with_client
+    assert ("Not tested  whether writes are lost" in terminal.result(read_results(campaign))) is not with_client
     assert 'id="time"' not in page
 
 
@@ -270,8 +270,8 @@ def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_on
     later = counted_campaign(tmp_path / "night" / "2", TARGETS, ("old", violating("epoch-decreased")))
     code, out, _ = command(capsys, "compare", campaign, later)
     assert code == 2
-    assert out.startswith("Unknown whether it got worse: pysyncobj 0.3.14 still fails, in its only run.")
-    assert (out.count("only the earlier campaign injected kill"), out.count("0 of 0")) == (1, 0)
+    assert out.startswith("INCONCLUSIVE: pysyncobj 0.3.14 still fails in the only run")
+    assert (out.count("with kill faults"), out.count("0 of 0")) == (1, 0)
 
 
 def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_not(
@@ -281,13 +281,13 @@ def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_
     for run in (campaign / "runs" / "h00001", campaign.parent):
         shutil.copy(HISTORIES / "good-run.jsonl", run / "history.jsonl")
         command(capsys, "report", run)
-        links.append(re.findall('href="([^"]*)">Its campaign', (run / "report.html").read_text()))
+        links.append(re.findall('href="([^"]*)">Campaign report', (run / "report.html").read_text()))
     assert links == [["../../report.html"], []]
 
 
 def test_the_status_counts_the_runs_of_all_systems(campaign: Path) -> None:
     assert terminal.status(read_totals(campaign)) == "5 runs, 2 failed"
-    assert terminal.status(Totals()) == "no run has ended yet"
+    assert terminal.status(Totals()) == "no run has finished yet"
 
 
 def test_a_journal_cannot_lead_the_report_out_of_its_campaign(campaign: Path) -> None:
@@ -308,7 +308,7 @@ def test_a_comparison_is_by_system_and_says_where_its_page_is(
         ("new", violating("epoch-decreased", version="0.3.16")),
     )
     code, out, _ = command(capsys, "compare", campaign, later)
-    assert (code, out.splitlines()[0]) == (1, "Worse: 1 new failure in pysyncobj 0.3.16.")
+    assert (code, out.splitlines()[0]) == (1, "FAILED: 1 new failure in pysyncobj 0.3.16.")
     page = Path(out.split()[-1])
     assert page == later / "compared" / "night-1" / "report.html"
     table = page.read_text().partition("<tbody>")[2].partition("</tbody>")[0]

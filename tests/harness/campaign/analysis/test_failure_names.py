@@ -51,7 +51,7 @@ def test_every_name_of_a_failure_stands_for_the_same_run(campaign: Path) -> None
     assert failing is not None
     assert run_of("g1") == run_of(campaign / "failures/g1") == run_of(campaign) == failing.resolve()
     Path("results").rename("elsewhere")
-    assert "no campaign in results" in onethrone("check", "g1").expect(254).stderr
+    assert "results contains no campaign" in onethrone("check", "g1").expect(254).stderr
     onethrone("run", "--schedule", "g1", "--results", "elsewhere", "--dry-run").expect(0)
 
 
@@ -65,7 +65,7 @@ def test_it_stands_for_its_smallest_confirmed_case_or_else_for_its_first_run(cam
     with_result(campaign, FollowUp(False))
     shutil.rmtree(campaign / "failures")
     (group,) = read_totals(campaign).groups.values()
-    assert f"stands for {campaign / group.failure.folder}" in onethrone("check", campaign / "failures/g1").stderr
+    assert f"refers to {campaign / group.failure.folder}" in onethrone("check", campaign / "failures/g1").stderr
 
 
 def test_a_campaign_with_several_failures_lists_their_names(campaign: Path) -> None:
@@ -78,14 +78,17 @@ def test_a_campaign_with_several_failures_lists_their_names(campaign: Path) -> N
         run_of(campaign)
     with pytest.raises(UsageError, match=r"(?s)has no failure g3.*failures/g1 "):
         run_of("g3")
-    with pytest.raises(UsageError, match="no run of this failure was kept"):
+    with pytest.raises(UsageError, match="did not keep any run"):
         run_of("g2")
 
 
 def test_a_simulated_shrink_has_one_case(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     campaign, job = unpack("campaign"), journal.Job("g1-shrink", "shrink", journal.SIMULATOR, group="g1")
-    result = follow_up.result_of(job, campaign, 0, "", campaign / "failures/g1/shrink")
+    folder = campaign / "failures/g1/shrink"
+    for file in folder.iterdir():  # release 0.5 recorded this output, but a campaign only reads its own child's
+        file.write_bytes(file.read_bytes().replace(b'"promise"', b'"guarantee"'))
+    result = follow_up.result_of(job, campaign, 0, "", folder)
     (case,) = msgspec.convert(result, FollowUp).cases
     assert (case.guarantee, case.servers, case.run) == ("evidence", 3, str(SMALL))
     assert all([case.impact, case.explanation, (campaign / case.test).is_file()])
@@ -100,5 +103,5 @@ def test_a_case_is_packed_with_its_test_which_is_code_for_whoever_unpacks_it(cam
     assert pack == onethrone("pack", campaign / SMALL).expect(0).stdout.strip() == "usurper-epoch-reused.zip"
     with zipfile.ZipFile(pack) as archive:
         assert [name for name in archive.namelist() if name.startswith("test/")] == ["test/test_it.py"]
-    assert "test/test_it.py is the sender's code" in onethrone("check", pack).expect(1).stderr
+    assert "test/test_it.py is code from the sender" in onethrone("check", pack).expect(1).stderr
     assert not Path("ran").exists()

@@ -35,7 +35,10 @@ def test_one_line_of_every_output_says_what_is_new_gone_or_still_there() -> None
     earlier = campaign(1, "no-leader", "epoch-decreased two-leaders")
     later = campaign(2, "two-leaders", "lost-write", "")
     report.write(later)
-    campaign_report, line = results.read(later), "1 new failure (g2), 1 still there (g1), 1 gone (no-leader)."
+    campaign_report, line = (
+        results.read(later),
+        "1 new failure (g2), 1 still failing (g1), 1 no longer seen (no-leader).",
+    )
     for output in (
         terminal.result(campaign_report),
         markdown.markdown(campaign_report),
@@ -56,7 +59,7 @@ def test_a_known_symptom_is_not_new_and_hides_no_new_cause(codes: str, is_new: b
 
 def test_a_failure_is_not_gone_if_only_other_timeouts_were_tested() -> None:
     campaign(1, "no-leader")
-    assert change(campaign(2, "", target="etcd-fast")) == "no new failure, 1 not tested again."
+    assert change(campaign(2, "", target="etcd-fast")) == "no new failures, 1 not retested."
 
 
 def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passed_over() -> None:
@@ -68,7 +71,7 @@ def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passe
     running.write_text("".join(running.read_text().splitlines(keepends=True)[:-1]))
     campaign(5)
     campaign(6, "", target="pysyncobj")
-    assert change(campaign(7, "")) == "no new failure, 1 gone (no-leader)."
+    assert change(campaign(7, "")) == "no new failures, 1 no longer seen (no-leader)."
 
 
 def test_compare_takes_the_last_two_of_a_system_or_one_and_its_predecessor(capsys: pytest.CaptureFixture[str]) -> None:
@@ -83,4 +86,4 @@ def test_compare_takes_the_last_two_of_a_system_or_one_and_its_predecessor(capsy
         rows = dict(line.split()[:2] for line in out.splitlines())
         assert (result, Path(rows["Before"]), Path(rows["After"]), len(rows) <= 5) == (code, *pair, True)
     result, _, err = command(capsys, "compare", other)
-    assert (result, "no earlier campaign of the same system" in err) == (254, True)
+    assert (result, "no earlier finished campaign" in err) == (254, True)

@@ -37,7 +37,7 @@ def test_each_card_has_its_own_cases_and_says_whose_search_it_was(tmp_path: Path
     fault_types = {"epochs": "kill", "mine": "kill", "linearizable-reads": "pause"}
     split = cards(tmp_path, [("pysyncobj", *BOTH)], fault_types, guarantee="epochs", words="It failed in 3 of 3 runs.")
     assert [each.case.guarantee for each in split["g1"].cases] == ["epochs", "mine"]
-    assert split["g1b"].shrink == "The search was for epochs. It failed in 3 of 3 runs."
+    assert split["g1b"].shrink == "Shrinking focused on the epochs violation. It failed in 3 of 3 runs."
 
 
 @pytest.mark.parametrize(("fault_type", "name", "is_known"), [("pause", "g1b", False), ("kill", "g1", True)])

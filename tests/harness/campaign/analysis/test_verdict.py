@@ -62,7 +62,7 @@ def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict
 def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_cut_counts_against_nobody() -> None:
     assert verdict(CANARY, PASSED, CUT, over()).valid is True
     assert verdict(CANARY, PASSED, INCONCLUSIVE).valid == "unknown"
-    assert "because the harness failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
+    assert "Onethrone or its hosts failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
     assert verdict(CANARY, PASSED, INCONCLUSIVE, VIOLATED).valid is False
     assert verdict(PASSED).valid == "unknown"  # the canary never flew
     assert verdict(CANARY).valid == "unknown"  # nothing was run
@@ -74,7 +74,7 @@ def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the
     unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a bound")
     assert verdict(CANARY, gentle, unbounded, PASSED, over()).valid is True
     assert verdict(CANARY, gentle, over()).valid == "unknown"
-    assert verdict(CANARY, gentle, unbounded, over()).inconclusive == ("in all runs of onethrone, add a bound",)
+    assert verdict(CANARY, gentle, unbounded, over()).inconclusive == ("in every run of onethrone, add a bound",)
     chosen = msgspec.structs.replace(ON_HOSTS, fault_sets={"all": ("delay",)})
     result = verdict(CANARY, gentle, over(), plan=chosen)
     assert (result.valid, "no failover was tested" in result.summary.headline) == (True, True)
@@ -90,16 +90,17 @@ def test_a_campaign_that_asks_for_membership_changes_needs_one_in_all_its_runs()
 def test_known_limits_stand_in_the_first_line_of_a_passing_campaign() -> None:
     limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
     result = verdict(CANARY, PASSED, limited, over())
-    assert result.sentence.startswith("Valid, but for known limits in 1 run: ")
-    assert "1 run under flap (link) of the leader" in result.systems[0].counts.remarks
+    assert result.result.startswith("PASSED: ")
+    assert "but 1 run hit a known limit" in result.result
+    assert "1 run with flap (link) of the leader" in result.systems[0].counts.remarks
 
 
 def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_passing_campaign() -> None:
     cost = {"settings": {"loss_setting": "WAIT"}, "acknowledged": 50, "lost": 7, "windows": 1, "window_s": 2}
     lossy = [counted(make_job(number), valid=1, failover_cost=cost, checked={"convergence": 1}) for number in (7, 8)]
     summary = verdict(CANARY, *lossy, over()).summary
-    assert summary.headline.startswith("Valid")
-    assert "Lost 14 of 100 acknowledged writes, in 2 windows of up to 2.00 s (WAIT" in summary.headline
+    assert summary.headline.startswith("PASSED")
+    assert "Lost 14 of 100 acknowledged writes in 2 windows of up to 2.00 s (configure WAIT" in summary.headline
     assert "not checked" not in summary.text
 
 
@@ -121,10 +122,10 @@ def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_in
     failed.worker = "n1,n2,n3"
     result = verdict(CANARY, PASSED, over(), plan=two)
     assert result.valid == "unknown"
-    assert result.inconclusive == ("the ensemble n1,n2,n3 completed no run",)
+    assert result.inconclusive == ("no run completed on n1,n2,n3",)
     result = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
     assert result.valid == "unknown"
-    assert result.inconclusive[0] == "the ensemble n1,n2,n3 completed no run: 1 try failed in the harness"
+    assert result.inconclusive[0] == "no run completed on n1,n2,n3 (Onethrone or its hosts failed in 1 attempt)"
 
 
 def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_hosts() -> None:
@@ -138,13 +139,13 @@ def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_h
 def test_a_target_that_never_ran_is_uncertain_whether_or_not_it_plants_a_bug() -> None:
     for other in (Target(name="other"), Target(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
         result = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, targets=(Target(), other)))
-        assert (result.valid, result.inconclusive) == ("unknown", ("target 'other' completed no run",))
+        assert (result.valid, result.inconclusive) == ("unknown", ("no run of target 'other' completed",))
 
 
 def test_a_canary_that_was_not_found_is_named() -> None:
     missed = counted(make_job(1, canary=True, bug="half-quorum"), valid=1)
     result = verdict(missed, PASSED, over())
-    assert "the planted test bug half-quorum was not detected in 1 run" in result.sentence
+    assert "did not find the planted bug half-quorum in 1 run" in result.sentence
 
 
 def test_a_planted_bug_that_was_expected_makes_the_campaign_pass_and_one_that_was_not_found_inconclusive() -> None:
@@ -153,7 +154,7 @@ def test_a_planted_bug_that_was_expected_makes_the_campaign_pass_and_one_that_wa
     job.target = "planted"
     result = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
     assert (result.valid, result.exit_code) == (True, 0)
-    assert "As the plan expects, 1 run of onethrone with the planted bug half-quorum failed." in result.sentence
+    assert "As expected by the plan, 1 run of onethrone with the planted bug half-quorum failed." in result.sentence
     assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
     assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
     unexpected = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted")))
@@ -190,12 +191,12 @@ WITH_BUG = msgspec.structs.replace(make_job(8, bug="half-quorum"), target="other
 FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
 
 OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
-    "an expected bug was found": (EXPECTED, FOUND, True, "As the plan expects, 1 run of"),
+    "an expected bug was found": (EXPECTED, FOUND, True, "As expected by the plan, 1 run of"),
     "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
-    "an expected bug and another were found": (EXPECTED, FOUND + VIOLATED, False, "onethrone failed in 1 of 2 runs"),
-    "a planted bug was not expected": (PLANTED, FOUND, False, "half-quorum failed in its only run"),
-    "one of two workers completed no run": (TWO_PLACES, [], "unknown", "lab:5 completed no run"),
-    "a target completed no run": (TWO_SETTINGS, [], "unknown", "'other' completed no run"),
+    "an expected bug and another were found": (EXPECTED, FOUND + VIOLATED, False, "in 1 of 2 runs of onethrone"),
+    "a planted bug was not expected": (PLANTED, FOUND, False, "the only run of onethrone with the planted bug"),
+    "one of two workers completed no run": (TWO_PLACES, [], "unknown", "no run completed on lab:5"),
+    "a target completed no run": (TWO_SETTINGS, [], "unknown", "no run of target 'other'"),
 }
 """The plan, what happened besides the canary and a valid run, the verdict, and some of its words."""
 
@@ -282,12 +283,12 @@ def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says
     plan = f"{ONE_PLACE}fail_on_reported_errors = {str(fail).lower()}"
     with_errors = counted(make_job(9), valid=1, complained=1)
     sentence = every_output_says(not fail, [CANARY, PASSED, with_errors, over()], plan)
-    assert "servers themselves reported errors in 1 run" in sentence.lower()
-    assert sentence.startswith("Invalid: servers" if fail else "Valid: no promise was broken")
+    assert "servers logged errors in 1 run" in sentence.lower()
+    assert sentence.startswith("FAILED: the servers" if fail else "PASSED: no violations")
     page = (tmp_path / "latest" / "report.html").read_text(encoding="utf-8")
     assert "229 writes out of order" in page
     assert COMPLAINT.line in page
     cases = ET.parse(tmp_path / "latest" / "junit.xml").getroot().iter("testcase")
     assert [case.get("name") for case in cases if case.find("failure") is not None] == (
-        ["the campaign is valid", "onethrone", "h00009: plain, 3 servers, all, seed 9"] if fail else []
+        ["the campaign passed", "onethrone", "h00009: plain, 3 servers, all, seed 9"] if fail else []
     )

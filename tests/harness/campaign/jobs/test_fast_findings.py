@@ -42,7 +42,7 @@ def text(builder: HistoryBuilder) -> str:
 
 @pytest.mark.parametrize(
     ("again", "valid", "sentence"),
-    [(OVERLAP, False, "came back at your own settings"), (CLEAN, True, "It did not come back in 1 repeat")],
+    [(OVERLAP, False, "also reproduced"), (CLEAN, True, "not reproduced in 1 rerun")],
     ids=["comes back", "does not"],
 )
 def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
@@ -65,7 +65,7 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     of_fast = next(system for system in summary["by_system"] if system["target"] == "fast")
     assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
     assert of_fast["verdict"] == ("passed" if valid else "failed")
-    assert ("o promise was broken" in summary["summary"]) == valid
+    assert ("o violations were found" in summary["summary"]) == valid
     assert sentence in (state.folder / "report.html").read_text()
 
 
@@ -106,7 +106,7 @@ def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> N
     finish_run(state, first_run(state), text(FAST_OVERLAP))
     assert finish_run(state, state.waiting.pop().job, "", "failed", system_failed=True).word == "inconclusive"
     assert not state.waiting
-    assert "It has yet to be repeated" in state.totals.overall.remarks
+    assert "still pending" in state.totals.overall.remarks
 
 
 @pytest.mark.parametrize(
@@ -124,11 +124,11 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
         finish_run(state, job, text(FAST_OVERLAP))
         finish_run(state, state.waiting.pop().job, text(OVERLAP))
         verdict = decide(plan, state.totals)
-    assert [failure.rate for failure in verdict.failures] == ["its only run"]
+    assert [failure.rate for failure in verdict.failures] == ["the only run"]
     assert (verdict.valid, verdict.inconclusive) == (expect == "violation", ())
     report.write(folder)
     page = (folder / "report.html").read_text()
-    assert ("came back at your own settings" in page, "0 of 1" in page, "divided timeouts" in page) == (
+    assert ("also reproduced" in page, "0 of 1" in page, "with shortened timeouts, " in page) == (
         True,
         False,
         False,

@@ -44,13 +44,14 @@ def test_each_impact_has_its_own_rate_and_each_guarantee_its_smallest_case(
     campaign: Path, campaign_report: results.CampaignResults
 ) -> None:
     assert campaign_report.verdict.summary.headline == (
-        "Invalid: pysyncobj 0.3.14 failed in 1 of 2 runs and 3 of 4 fast runs. "
-        "Committed values were lost in 1 of those 4."
+        "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. "
+        "In total, it failed in 1 of 2 runs and 3 of 4 runs with shortened timeouts."
     )
     lines = [
-        "Committed values were lost in 1 of 4 fast runs.",
-        "A server's term decreased in 1 of 2 runs and 3 of 4 fast runs.",
-        "The smallest case of epochs: 1 fault on 3 servers (kill (leader) for 0.5 s). It failed in 3 of 3 fast runs.",
+        "Committed writes were lost in 1 of 4 runs with shortened timeouts.",
+        "A server's term decreased in 1 of 2 runs and 3 of 4 runs with shortened timeouts.",
+        "Smallest case that violates epochs: 1 fault on 3 servers (kill (leader) for 0.5 s). "
+        "It reproduced the violation in 3 of 3 runs with shortened timeouts.",
         "test_epochs.py",
     ]
     for output in (
@@ -61,7 +62,7 @@ def test_each_impact_has_its_own_rate_and_each_guarantee_its_smallest_case(
         assert [line for line in lines if line not in html.unescape(output).replace("\\", "")] == []
     (table,) = re.findall('<table class="impact">.*?</table>', (campaign / "report.html").read_text(), re.DOTALL)
     row = texts("<tr>.*?</tr>", table.replace("</t", " </t"))[-1]
-    assert re.fullmatch(r"epochs .* term decreased 1 of 2 3 of 4 1 fault .* 3 of 3 fast runs test_epochs.py", row)
+    assert re.fullmatch(r"epochs .* term decreased 1 of 2 3 of 4 1 fault .* 3 of 3 runs with .* test_epochs.py", row)
     summary = json.loads((campaign / "summary.json").read_bytes())
     for (failure,) in (summary["failures"], webhook.body(campaign, "end")["failures"]):
         assert [rate["failed"] for rate in failure["impact_rates"][0]["rates"]] == [0, 1]
@@ -75,22 +76,23 @@ def test_the_terminal_has_a_few_lines_and_every_output_begins_with_the_failure(
     monkeypatch.chdir(campaign.parent.parent)
     lines = terminal.result(campaign_report).splitlines()
     assert lines[:3] == [
-        "Invalid: pysyncobj 0.3.14 failed in 1 of 2 runs and 3 of 4 fast runs.",
-        "  Failure g1  Committed values were lost.",
-        "              Smallest case of epochs: 1 fault on 3 servers (kill). "
-        "It looks like a known bug, fixed in 0.3.16.",
+        "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. "
+        "In total, it failed in 1 of 2 runs and 3 of 4 runs with shortened timeouts.",
+        "  Failure g1  Committed writes were lost.",
+        "              Smallest case that violates epochs: 1 fault on 3 servers (kill). "
+        "This looks like a known bug, fixed in 0.3.16.",
     ]
     assert [line[:12].strip() for line in lines[3:]] == ["Tested", "Not tested", "Report", "Next"]
     for output in ((campaign / "report.html").read_text(), markdown.markdown(campaign_report)):
-        assert output.index("Failure g1") < output.index("No promise was broken.") < output.index("Not tested")
+        assert output.index("Failure g1") < output.index("No violations were found.") < output.index("Not tested")
 
 
 def test_the_terminal_names_the_most_important_gap_and_no_guarantee_that_cannot_apply(tmp_path: Path) -> None:
     target, run = run_of_target("etcd")
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
     lines = terminal.result(results.read(campaign)).splitlines()
-    assert lines[1] == "  Outage      at most 3.40 s without a write"
-    assert lines[3] == "  Not tested  the guarantees epochs and stepping-down (never put to the test)"
+    assert lines[1] == "  Outage      up to 3.40 s without a write"
+    assert lines[3] == "  Not tested  the guarantees epochs and stepping-down (not exercised by any run)"
     assert [gap.names for gap in results.read(campaign).gaps if gap.subject == "guarantee"] == [tuple(run.untried)]
 
 
@@ -103,13 +105,13 @@ def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
     assert card.example.why == "n1 went back to an earlier term after a restart."
     test = "results/night/failures/g1/small/cases/epochs/test_epochs.py"
     assert card.steps[0] == (
-        "Try the release with the fix (3 runs)",
+        "Try the release that has the fix (3 runs)",
         f"pytest {test} --onethrone-system pysyncobj@0.3.16",
     )
     assert card.steps[-1].command == "onethrone pack results/night/failures/g1"
     page = (campaign / "report.html").read_text()
     assert str(campaign) not in page
-    assert "Run commands in the folder that contains results/." in page
+    assert "Run these commands in the folder that contains results/." in page
 
 
 def test_every_output_says_what_was_not_tested_and_why(
@@ -118,14 +120,17 @@ def test_every_output_says_what_was_not_tested_and_why(
     lines = [f"{gap.system}: {gap}" for gap in campaign_report.gaps]
     assert {
         "pysyncobj 0.3.14: the fault step-down: pysyncobj has no way to ask its leader to step down",
-        "All systems: clusters of 5: there are too few hosts",
+        "All systems: clusters of 5 servers: not enough hosts",
         "All systems: the fault disk-slow: never took effect",
     } <= set(lines)
     reasons = {(gap.system, name): gap.why for gap in campaign_report.gaps for name in gap.names}
-    assert reasons["All systems", "cpu-throttle"] == "never drawn"
+    assert reasons["All systems", "cpu-throttle"] == "not selected in any run"
     assert ("pysyncobj 0.3.14", "linearizable-reads") in reasons
     untried = {
-        (gap.system, name) for gap in campaign_report.gaps if gap.why == "never put to the test" for name in gap.names
+        (gap.system, name)
+        for gap in campaign_report.gaps
+        if gap.why == "not exercised by any run"
+        for name in gap.names
     }
     assert {("etcd 3.4.23", "epochs"), ("All systems", "stepping-down")} <= untried
     assert not {("pysyncobj 0.3.14", "epochs"), ("All systems", "epochs")} & untried  # it broke
@@ -142,11 +147,11 @@ def test_every_output_says_what_was_not_tested_and_why(
 
 
 @pytest.mark.parametrize(
-    ("targets", "why"), [(2, "no run was completed"), (1, "the campaign is too short for such runs")]
+    ("targets", "why"), [(2, "no run completed"), (1, "the campaign is too short for runs of that length")]
 )
 def test_a_campaign_of_fast_runs_alone_has_not_tested_your_own_timeouts(tmp_path: Path, targets: int, why: str) -> None:
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[:targets], run_of_target("pysyncobj-fast"))
-    assert str(results.read(campaign).gaps[0]) == f"your own timeouts: {why}"
+    assert str(results.read(campaign).gaps[0]) == f"your normal timeouts: {why}"
     report.write(campaign)
     assert ("start a new, longer campaign" in (campaign / "report.html").read_text()) == (targets == 1)
 
@@ -156,12 +161,12 @@ def test_a_failure_does_not_hide_the_writes_that_a_primary_lost(code: str, times
     target, run = run_of_target("etcd", code)
     run.failover_cost = FailoverCost(Replication(), 900, 102, windows=1, window_s=8.2)
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
-    assert terminal.result(results.read(campaign)).count("Damage      Lost 102 of 900 acknowledged writes.") == times
+    assert terminal.result(results.read(campaign)).count("Impact      Lost 102 of 900 acknowledged writes.") == times
 
 
 def test_a_passing_campaign_shows_its_overlaps_and_the_longest_outage_of_any_speed(tmp_path: Path) -> None:
     normal, fast = run_of_target("etcd"), run_of_target("etcd-fast")
     fast[1].limited, fast[1].longest = Limited(1, 4.8), LongestTimes(30.0)
     output = terminal.result(results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:], normal, fast)))
-    assert "two candidates acted at once for up to 4.8 s" in output
-    assert "at most 30.00 s without a leader (etcd 3.4.23, fast" in output
+    assert "two candidates worked as leader at once for up to 4.8 s" in output
+    assert "up to 30.00 s without a leader (etcd 3.4.23 (" in output

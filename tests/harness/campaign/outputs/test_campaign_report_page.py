@@ -74,7 +74,7 @@ class SampleCampaign:
 
 
 def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
-    outcome = JobOutcome(failed=1, seconds=60.0, folder=folder, summary=f"Invalid: {message}")
+    outcome = JobOutcome(failed=1, seconds=60.0, folder=folder, summary=f"FAILED: {message}")
     outcome.add_failure(Failure(signature, message, 7, 12.5, ["convergence"], folder))
     return outcome
 
@@ -85,12 +85,14 @@ def sample(tmp_path: Path) -> SampleCampaign:
     messages = SampleCampaign(tmp_path)
     messages.job("h00001", JobOutcome(failed=1), bug="half-quorum", canary=True)
     saved = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
-    message = f"epoch 7 has two established leaders: n1 and n4 {HOSTILE}"
+    message = f"epoch 7 had two leaders: n1 and n4 {HOSTILE}"
     messages.job("h00002", failed(REAL, message, str(saved.relative_to(tmp_path))))
     saved.mkdir(parents=True)
     (saved / "history.jsonl").write_bytes((HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_bytes())
     (saved / "report.html").write_text("<title>the run's report</title>")
-    messages.job("h00004", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), "planted", bug="forgets-epoch")
+    messages.job(
+        "h00004", failed(PLANTED, "n2's accepted epoch decreased from 2 to 1", ""), "planted", bug="forgets-epoch"
+    )
     coverage = Coverage(
         faults={"kill": {"leader": 1204}},
         elections={"kill": lengths(300, 310, 1200, 4000)},
@@ -130,7 +132,7 @@ def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
 
 
 def test_real_failures_stand_before_planted_ones(page: Page) -> None:
-    expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 2 runs. Two leaders shared an epoch.")
+    expect(page.locator("h1")).to_contain_text("shared an epoch in 1 of 2 runs of onethrone.")
     expect(page).to_have_title("failed · night · Onethrone")
     expect(page.locator("#systems tbody th")).to_have_text(
         ["onethrone", "onethrone with the planted bug forgets-epoch", "etcd"]
@@ -145,11 +147,11 @@ def test_real_failures_stand_before_planted_ones(page: Page) -> None:
 def test_the_worst_failure_has_its_explanation_its_run_and_a_command(page: Page) -> None:
     card = page.locator("#f1")
     expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is cut off")
-    expect(card).to_contain_text("Its replay had the same result. Shrunk from 18 faults to 2, on 3 servers.")
-    expect(card.locator(".fewest")).to_have_text("Fewest faults: 2 (to break unique-leader)")
+    expect(card).to_contain_text("gave the same result. Shrunk from 18 faults to 2, on 3 servers.")
+    expect(card.locator(".fewest")).to_have_text("Smallest case: 2 faults (violates unique-leader)")
     expect(card.locator("code").first).to_contain_text("runs/h00002/h00002/20261128T000000Z")
     card.locator(".runs summary").click()
-    card.get_by_role("link", name="The first, with seed 7").click()
+    card.get_by_role("link", name="First run (seed 7)").click()
     expect(page).to_have_title("the run's report")
 
 

@@ -16,8 +16,8 @@ from onethrone.harness.campaign.planning.plan import VIOLATION, Target
 from onethrone.harness.cli.commands import main
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_failure
 
-FELL = make_failure("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
-SAME = make_failure("epoch-decreased", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
+FELL = make_failure("epoch-decreased", "n1's accepted epoch decreased from 2 (op 56) to 0 (op 70)")
+SAME = make_failure("epoch-decreased", "n3's accepted epoch decreased from 9 (op 8) to 1 (op 99)")
 LOST = make_failure("lost-write", "value 7 was lost")
 WITH_BUG = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(), Target(name="planted")))
 
@@ -51,11 +51,11 @@ def test_one_more_way_to_fail_is_worse_only_if_it_is_significant(tmp_path: Path)
     chance = "except for 1 new failure that may be due to chance"
     assert (rare.valid, rare.summary) == (
         True,
-        f"Nothing got worse, {chance}, but onethrone still fails, in 11 of 20 runs",
+        f"PASSED: nothing got worse, {chance}, but onethrone still fails in 11 of 20 runs",
     )
-    assert "New, perhaps by chance: Committed values were lost." in result(rare)
+    assert "New failure (may be due to chance): Committed writes were lost." in result(rare)
     frequent = compare(before, fake_campaign(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
-    assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure in onethrone")
+    assert (frequent.valid, frequent.summary) == (False, "FAILED: 1 new failure in onethrone")
 
 
 def test_a_planted_bug_does_not_explain_a_failure_of_the_correct_server(tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
     other = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(system="zookeeper"),))
     comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
     assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
-    assert "Gone" not in result(comparison, verbose=True)
+    assert "No longer seen" not in result(comparison, verbose=True)
     planted = fake_campaign(
         tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"), plan=WITH_BUG
     )
@@ -79,7 +79,9 @@ def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
     comparison = compare(fake_campaign(tmp_path / "a", LOST, None), fake_campaign(tmp_path / "b", None, None))
     assert comparison.valid is True
     assert comparison.failures[0].p_value == pytest.approx(0.5)
-    assert "Gone: Committed values were lost. (1 of 2 runs -> 0 of 2 runs; p = 0.5)" in result(comparison, verbose=True)
+    assert "No longer seen: Committed writes were lost. (1 of 2 runs -> 0 of 2 runs; p = 0.5)" in result(
+        comparison, verbose=True
+    )
     assert failure_p_value(0, 10, 10) == 1.0
     assert failure_p_value(1000, 1000, 100_000) == 0.0
 
@@ -95,7 +97,7 @@ def test_a_leader_that_comes_later_is_worse_and_one_that_comes_as_before_is_not(
     quick = covering("kill", leaderless_ms=tuple(range(500, 560, 3)))
     slow = covering("kill", leaderless_ms=tuple(range(800, 860, 3)))
     before = fake_campaign(tmp_path / "a", quick)
-    assert compare(before, fake_campaign(tmp_path / "b", slow)).summary == "Worse: slower elections in onethrone"
+    assert compare(before, fake_campaign(tmp_path / "b", slow)).summary == "FAILED: slower elections in onethrone"
     assert compare(before, fake_campaign(tmp_path / "c", quick)).valid is True
     few = compare(before, fake_campaign(tmp_path / "d", covering("kill", leaderless_ms=(2000.0,))))
     assert (few.valid, few.times[0].result) == (True, "too few rounds")
@@ -106,10 +108,10 @@ def test_a_campaign_that_could_not_have_shown_a_failure_is_inconclusive(tmp_path
     narrower = compare(before, fake_campaign(tmp_path / "b", covering("kill")))
     assert (narrower.valid, narrower.inconclusive) == (
         "unknown",
-        ["only the earlier campaign injected pause into onethrone"],
+        ["only the earlier campaign tested onethrone with pause faults"],
     )
-    assert narrower.coverage[0].only == ["pause of leader"]
-    assert "the later campaign made no runs of onethrone" in compare(before, fake_campaign(tmp_path / "c")).inconclusive
+    assert narrower.coverage[0].only == ["pause (leader)"]
+    assert "the later campaign has no runs of onethrone" in compare(before, fake_campaign(tmp_path / "c")).inconclusive
 
 
 @pytest.mark.parametrize(("later", "code"), [((None,), 0), ((LOST,), 1), ((), 2)])
@@ -127,7 +129,7 @@ def test_a_folder_that_is_no_campaign_is_refused(tmp_path: Path, capsys: pytest.
     with pytest.raises(SystemExit) as ended:
         main(["compare", str(tmp_path), str(tmp_path)])
     assert ended.value.code == 254
-    assert "this is not a campaign's folder" in capsys.readouterr().err
+    assert "not a campaign folder" in capsys.readouterr().err
 
 
 def test_fast_runs_are_not_compared_with_those_at_the_users_own_settings(tmp_path: Path) -> None:

@@ -106,7 +106,7 @@ def test_the_body_says_which_campaign_what_was_violated_and_where_it_is(tmp_path
         assert send(folder, "first-failure") == 0
         assert send(folder, "end") == 0
     first, end = server.bodies
-    assert first["text"].endswith(": First failure: onethrone: A server's epoch decreased.")
+    assert first["text"].endswith(": First failure, in onethrone: A server's epoch decreased.")
     assert (end["event"], end["id"], end["valid"], end["ended"], end["runs"]) == (
         "end", "n/1/end/1", False, "the time is up", 2
     )  # fmt: skip
@@ -125,7 +125,7 @@ def test_what_may_pass_is_tried_three_times_and_what_will_not_once(
         assert send(fake_campaign(tmp_path / "n", plan=planned(server.url)), "end") == (0 if arrives else 1)
     assert len(server.bodies) == tries
     assert len({body["id"] for body in server.bodies}) == 1, "whoever gets it twice can tell"
-    assert capsys.readouterr().err == ("" if arrives else f"its server answered {codes[0]}\n")
+    assert capsys.readouterr().err == ("" if arrives else f"the server responded with HTTP {codes[0]}\n")
 
 
 def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
@@ -133,7 +133,7 @@ def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
 ) -> None:
     with silent() as slow, silent(b"SSH-2.0-OpenSSH\r\n") as wrong:
         for number, (url, says) in enumerate(
-            [(slow, "did not answer within"), (wrong, "does not speak HTTP"), (gone(), "Connection refused")]
+            [(slow, "did not respond within"), (wrong, "invalid response"), (gone(), "Connection refused")]
         ):
             monkeypatch.setattr(webhook, "ANSWER_S", 0.3 if url == slow else 60.0)
             assert send(fake_campaign(tmp_path / str(number), plan=planned(url)), "end") == 1
@@ -166,7 +166,7 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
         until(given_up, "the webhook is given up")
         notifier.finish()
     state.close()
-    assert lines == ["the webhook was not called: the webhook's server took longer than 1 s"] * 2
+    assert lines == ["the webhook call failed: calling the webhook took longer than 1 s"] * 2
 
 
 @pytest.mark.slow
@@ -187,5 +187,5 @@ def test_a_secret_may_stay_in_the_environment(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setenv("HOOK", "https://example.org/secret")
     assert url_of(planned("$HOOK")) == "https://example.org/secret"
     monkeypatch.delenv("HOOK")
-    with pytest.raises(UsageError, match="its environment variable is not set"):
+    with pytest.raises(UsageError, match="environment variable, check that it is set"):
         url_of(planned("$HOOK"))

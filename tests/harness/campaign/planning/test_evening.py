@@ -45,12 +45,12 @@ def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(ca
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 218, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd-fast: about 9 runs of 40 s on a,b,c", "  3 servers, ", "5 min in all"):
+    for words in ("etcd-fast: about 9 runs of 40 s on a,b,c", "  3 servers, ", "5 min in total"):
         assert words in out
-    assert "and many cannot: dns, new-address\n" in out
+    assert "are skipped there: dns, new-address\n" in out
     _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run", "-v")
-    assert "without step-down: " in out
-    assert "and many cannot" not in out
+    assert "skips step-down: " in out
+    assert "are skipped there" not in out
     assert {"votes", "stored"} <= etcd["unchecked"].keys() - etcd["checked"]
     assert not list(Path().iterdir())
 
@@ -61,7 +61,7 @@ def test_a_dry_run_names_the_fault_types_that_many_hosts_cannot_do(
     plan = tmp_path_factory.mktemp("plan") / "plan.toml"
     plan.write_text('[fault_sets]\nall = ["delay", "disk-full"]\n[[targets]]\nsystem = "etcd"\n')
     _, out, err = command(capsys, "campaign", str(plan), "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    assert "and many cannot: disk-full\n" in out, err
+    assert "are skipped there: disk-full\n" in out, err
 
 
 @pytest.mark.slow
@@ -76,14 +76,14 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1", "-v")
-    assert "n1 cannot do delay: its kernel has no netem" in err
-    assert "etcd: the campaign cannot test the promises votes and stored" in err
+    assert "cannot inject delay on n1: its kernel has no netem" in err
+    assert "etcd: the campaign cannot test the votes and stored guarantees" in err
     campaign = Path("results/latest")
     page = (campaign / "report.html").read_text()
     for output in (out, page, markdown(read_results(campaign)), (campaign / "junit.xml").read_text()):
         assert all(fault_type in output for fault_type in ("faults delay, ", "reorder", "corrupt"))
         assert "guarantees votes" in output
-    assert '"why": "the hosts cannot do it"' in (campaign / "summary.json").read_text()
+    assert '"why": "not supported by the hosts"' in (campaign / "summary.json").read_text()
 
 
 @pytest.mark.slow
@@ -96,7 +96,7 @@ def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_fault_type(
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, _, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "8h")
-    assert ("n1 cannot do clock" in err) is bool(why)
+    assert ("cannot inject clock on n1" in err) is bool(why)
 
 
 @pytest.mark.parametrize(("fault_types", "is_named"), [((), True), (("--faults", "kill"), False)])
@@ -104,8 +104,8 @@ def test_a_run_names_the_usual_fault_types_that_it_lacks(
     capsys: Capture, fault_types: tuple[str, ...], is_named: bool
 ) -> None:
     _, out, _ = command(capsys, "run", "--system", "consul", "--hosts", "lab:3", "--dry-run", *fault_types)
-    assert ("The run cannot test the fault step-down: " in out) is is_named
-    assert "The run cannot test the promises " in out
+    assert ("The run cannot test the step-down fault: " in out) is is_named
+    assert "The run cannot test the epochs, votes and stored guarantees" in out
 
 
 def test_a_dry_run_lists_the_faults_and_the_guarantees_of_a_system_file(capsys: Capture) -> None:
@@ -114,8 +114,8 @@ def test_a_dry_run_lists_the_faults_and_the_guarantees_of_a_system_file(capsys: 
     assert "kill" in thing["fault_sets"]["all"]
     assert {"step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
     assert thing["checked"] == ["unique-leader", "no-crash"]
-    assert thing["unchecked"]["durability"] == "thing does not claim it"
-    assert thing["unchecked"]["evidence"] == "a system file cannot provide the data for it"
+    assert thing["unchecked"]["durability"] == "thing does not guarantee it"
+    assert thing["unchecked"]["evidence"] == "a system file cannot provide the data needed to check it"
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_a_dry_run_lists_the_faults_and_the_guarantees_of_a_system_file(capsys: 
         ("campaign thing.toml", "this is a system file, not a plan"),
         ("run --plan thing.toml", "this is a system file, not a plan"),
         ("campaign --system thing", "did you mean the file thing.toml?"),
-        ("campaign --system thing.toml --set a=1", "no such key (there are none)"),
+        ("campaign --system thing.toml --set a=1", "unknown key (none are available)"),
     ],
 )
 def test_slips_with_a_system_file_get_one_clear_error(words: str, reason: str, capsys: Capture) -> None:
@@ -142,7 +142,7 @@ def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     controller = Controller(tmp_path, plan, 20.0, lines.append)
     controller.state.append("count", id=controller.state.next_run("lab:5").job.id, runs={"valid": 1})
     controller.run()
-    assert any(line.startswith("starting no more runs: the next one would take about 2 min 12 s") for line in lines)
+    assert any("the next run would take about 2 min 12 s" in line for line in lines)
 
 
 def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> None:
@@ -180,8 +180,8 @@ def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(
     systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1", "--time-limit", "60")
     code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
     assert code == 254
-    assert err.startswith("onethrone: etcd would get no run on hosts in 3 min 20 s")
-    assert "Give --for 4m or more" in err
+    assert err.startswith("onethrone: etcd would not complete a single run in 3 min 20 s")
+    assert "--for 4m or longer" in err
     assert [target["runs"] for target in dry_run(capsys, *systems, "--for", "4m")["targets"]] == [1, 1]
     assert not list(Path().iterdir())
 
@@ -202,18 +202,18 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
     ("words", "reason"),
     [
         ("--for 8h", "onethrone campaign --system etcd --for 8h"),
-        ("--set a=1", "these options need a system"),
-        ("plan.toml --system etcd", "names its own systems"),
-        ("--resume --system etcd", "its own systems, hosts and seeds"),
-        ("--init --dry-run", "give one of them"),
-        ("--system etc", "there is no 'etc'"),
+        ("--set a=1", "these options need --system"),
+        ("plan.toml --system etcd", "already names its systems"),
+        ("--resume --system etcd", "--resume cannot change"),
+        ("--init --dry-run", "cannot be combined"),
+        ("--system etc", "unknown system 'etc'"),
         ("--system etcd --set election=1", "did you mean election_ms?"),
         ("--system etcd --hosts lab:2", "2"),
-        ("--system etcd --hosts lab3", "--hosts lab3: that is 1 host"),
+        ("--system etcd --hosts lab3", "--hosts lab3: an election needs at least 3 hosts, not 1"),
         ("--system thing.toml", "there is no such system file"),
-        ("--system etcd --for 6mins", "onethrone: --for '6mins': give a length of time"),
+        ("--system etcd --for 6mins", "onethrone: --for '6mins': expected a duration"),
         ("--system nats --time-limit 30", "--time-limit, for target nats: 30 s is too short"),
-        ("--init --system nats --for 1m", "would get no run"),
+        ("--init --system nats --for 1m", "would not complete a single run"),
     ],
 )
 def test_what_cannot_work_is_refused_and_leaves_nothing(words: str, reason: str, capsys: Capture) -> None:

@@ -43,13 +43,15 @@ def test_the_kazoo_example_gets_no_fast_variant_since_a_short_session_hides_its_
 def test_a_short_campaign_runs_only_the_fast_variant_and_says_so(capsys: Capture) -> None:
     code, out, _ = command(capsys, "campaign", "--system", "zookeeper", "--for", "5m", "--dry-run")
     assert code == 0
-    assert "zookeeper-fast has the timeouts divided by 20: tick_ms 100 instead of 2000" in out
-    assert "zookeeper is not tested at its own settings" in out
+    assert "zookeeper-fast runs with 20x shorter timeouts: tick_ms 100 instead of 2000" in out
+    assert "zookeeper will not be tested with its normal timeouts" in out
     assert "zookeeper: about" not in out
 
 
 def test_a_system_that_cannot_be_faster_runs_at_its_own_settings_and_says_so(capsys: Capture) -> None:
-    assert "nomad runs only at its own settings" in command(capsys, "campaign", "--system", "nomad", "--dry-run")[1]
+    assert (
+        "nomad runs only with its normal timeouts" in command(capsys, "campaign", "--system", "nomad", "--dry-run")[1]
+    )
     code, _, err = command(capsys, "campaign", "--system", "nomad", "--speedup", "2", "--dry-run")
     assert (code, "raft_multiplier is 1, and cannot be less than 1" in err) == (254, True)
 

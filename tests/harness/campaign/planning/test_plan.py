@@ -60,10 +60,10 @@ def test_a_key_that_belongs_into_a_table_of_a_target_is_refused_with_the_table(t
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
-    assert "[targets 1] bug: there is no such key; it belongs in ensemble = { bug = ... }" in message
-    assert "rate_per_s: there is no such key; it belongs in workload = { rate_per_s = ... }" in message
-    assert "convergence_s: there is no such key; it belongs in deadlines = { convergence_s = ... }" in message
-    assert "jobs: there is no such key; it belongs in hosts = { jobs = ... }" in message
+    assert "[targets 1] bug: unknown key; it belongs in ensemble = { bug = ... }" in message
+    assert "rate_per_s: unknown key; it belongs in workload = { rate_per_s = ... }" in message
+    assert "convergence_s: unknown key; it belongs in deadlines = { convergence_s = ... }" in message
+    assert "jobs: unknown key; it belongs in hosts = { jobs = ... }" in message
 
 
 def test_a_misspelled_system_of_a_target_is_the_only_error_about_its_bug(tmp_path: Path) -> None:
@@ -93,50 +93,50 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
-    assert "night.toml:1: naem: there is no such key (did you mean name?)" in message
-    assert "[targets 1] systme: there is no such key (did you mean system?)" in message
-    assert "[targets 2] share: needs a whole number, not the string 'a'" in message
-    assert "[targets 2.system.onethrone] tick: there is no such key (did you mean tick_ms?)" in message
+    assert "night.toml:1: naem: unknown key (did you mean name?)" in message
+    assert "[targets 1] systme: unknown key (did you mean system?)" in message
+    assert "[targets 2] share: must be a whole number, not the string 'a'" in message
+    assert "[targets 2.system.onethrone] tick: unknown key (did you mean tick_ms?)" in message
 
 
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
         ("this is not toml", "cannot be read as a plan"),
-        ("name = '../x'", "is not a name"),
-        ("name = 'latest'", "is not a name"),
-        ("length = '8 hours'", "length: '8 hours': give a length of time, as in 90s"),
-        ("length = '0h'", "more than nothing"),
-        ("length = '1000d'", "30d at most"),
-        ("seed = -1", "seed: from 0"),
-        ("targets = []", "[[targets]] there is none"),
-        ("[fault_sets]\nx = ['kil']", "[fault_sets] x: there is no 'kil' (did you mean kill?)"),
-        ("[[targets]]\nfault_sets = ['al']", "there is no 'al' (did you mean all?)"),
-        ("[[targets]]\n[[targets]]", "name: another target is named plain, too"),
-        ("[[targets]]\nservers = [2]", "an election needs at least 3 participants"),
-        ("[[targets]]\nservers = []", "at least one size"),
-        ("[[targets]]\nshare = 0", "share: from 1"),
+        ("name = '../x'", "is not a valid name"),
+        ("name = 'latest'", "is not a valid name"),
+        ("length = '8 hours'", "length: '8 hours': expected a duration such as 90s"),
+        ("length = '0h'", "greater than zero"),
+        ("length = '1000d'", "maximum is 30d"),
+        ("seed = -1", "seed: must be from 0"),
+        ("targets = []", "at least one target"),
+        ("[fault_sets]\nx = ['kil']", "[fault_sets] x: unknown fault type 'kil' (did you mean kill?)"),
+        ("[[targets]]\nfault_sets = ['al']", "unknown fault set 'al' (did you mean all?)"),
+        ("[[targets]]\n[[targets]]", "name: another target is already named plain"),
+        ("[[targets]]\nservers = [2]", "an election needs at least 3 voting servers"),
+        ("[[targets]]\nservers = []", "at least one cluster size"),
+        ("[[targets]]\nshare = 0", "share: must be from 1"),
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
-        ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
+        ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: must be greater than 0"),
         ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "[targets 1] on: "),
         ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'unskewed.toml'\nfault_sets = ['x']", "skew_clock"),
         (
             "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', servers = [5]}]",
             "b would never run",
         ),
-        ("hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]", "etcd would never run: it needs an ensemble of 3"),
-        ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every target"),
+        ("hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]", "etcd would never run: it needs 3 hosts"),
+        ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "enough hosts for any target"),
         ("[[targets]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
-        ("[hosts]\nensembles = ['lab:x']", "the number of hosts has to be"),
-        pytest.param(f"[hosts]\nensembles = {['lab:5'] * 3000}", "5000 at most", id="too many ensembles"),
-        ("[hosts]\nensembles = ['a,b,c', 'c,d,e']", "c is in two of them"),
+        ("[hosts]\nensembles = ['lab:x']", "the number of hosts must be"),
+        pytest.param(f"[hosts]\nensembles = {['lab:5'] * 3000}", "maximum is 5000", id="too many ensembles"),
+        ("[hosts]\nensembles = ['a,b,c', 'c,d,e']", "host c appears in more than one"),
         ("[hosts]\nensembles = ['a,b,c']\nnetwork = 'x'", "[hosts] network: 'x' is not a network"),
         ("[hosts]\nensembles = ['a,b,c']\naddresses = { n1 = '10.0.0.1' }", "[hosts] addresses: n1 is not one of the"),
-        ("[canary]\nbug = 'none'", "[canary] bug: there is no 'none'"),
+        ("[canary]\nbug = 'none'", "[canary] bug: unknown bug 'none'"),
         ("[time]\nlimit_s = 15.0", "[time] limit_s, for target plain: 15 s is too short"),
         ("[budget]\ndisk_mb = inf", "not inf"),
         ("[deadlines]\nend_s = nan", "not nan"),
-        ("[retention]\nfailing = 0", "failing: from 1"),
+        ("[retention]\nfailing = 0", "failing: must be from 1"),
     ],
 )
 def test_a_campaign_that_cannot_run_is_refused_with_the_reason(tmp_path: Path, text: str, reason: str) -> None:
@@ -176,7 +176,7 @@ limit_s = 0
     with pytest.raises(UsageError) as caught:
         load(path)
     workers = [line.removeprefix(f"{path}:").rpartition(": ")[0] for line in str(caught.value).splitlines()]
-    assert [re.sub(r": (there|needs|lab:x).*", "", worker) for worker in workers] == [
+    assert [re.sub(r": (there|unknown|needs|lab:x).*", "", worker) for worker in workers] == [
         "1: nam",
         "3: [hosts] ensembles",
         "5: [fault_sets] a",

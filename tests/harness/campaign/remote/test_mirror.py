@@ -83,7 +83,7 @@ def test_uploads_that_are_too_large_for_the_workers_are_refused(project: Path) -
     (project / "campaign.toml").write_text(PLAN.partition("guarantees")[0])
     with (project / "far-1.2").open("wb") as file:
         file.truncate(messages.BYTES_MAX + 1)
-    with pytest.raises(UsageError, match=r"256 MB is the most; the largest is .*far-1\.2"):
+    with pytest.raises(UsageError, match=r"limit is 256 MB; the largest file is .*far-1\.2"):
         mirror.needed_files(plans.load(project / "campaign.toml"))
 
 
@@ -107,6 +107,6 @@ def test_a_folder_comes_back_with_the_controllers_paths_and_without_logs_that_ar
 def test_nothing_is_unpacked_outside_its_folder(tmp_path: Path, name: str) -> None:
     (outside := tmp_path / "outside").mkdir()
     files = {b"link": File.of(bytes(outside), stat.S_IFLNK), name.format(outside=outside).encode(): File.of(b"x")}
-    with pytest.raises(OSError, match=r"is no name below its folder|File exists"):
+    with pytest.raises(OSError, match=r"is not a valid path|File exists"):
         unpack(files, tmp_path / "inside")
     assert not list(outside.iterdir())

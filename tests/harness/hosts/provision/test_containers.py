@@ -59,7 +59,7 @@ def test_root_has_the_rights_that_faults_need_and_none_over_this_machine(lab: La
 
 
 def test_an_image_that_hosts_use_cannot_be_removed(lab: Lab, image: Path) -> None:
-    with pytest.raises(UsageError, match="hosts use the image"):
+    with pytest.raises(UsageError, match="is in use by running hosts"):
         Image(image).remove()
     assert image.is_dir()
 
@@ -71,7 +71,7 @@ def test_a_user_without_rights_is_refused_in_one_sentence_for_each_host(lab: Lab
     result = onethrone("run", "-F", tmp_path / "config", "--hosts", "n1,n2,n3", "--results", tmp_path / "results")
     assert result.returncode == 254, result.stderr
     assert [line for line in result.stderr.splitlines() if "n2:" in line] == [
-        'hosts: n2: neither root nor sudo without a password: sudo says "sudo: a password is required"'
+        'hosts: n2: the login user is not root and has no passwordless sudo: sudo says "sudo: a password is required"'
     ]
 
 
@@ -102,7 +102,7 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
         command = box.start_onethrone("hosts", "check", "--hosts", "containers:1")
         _, stderr = wait_for_exit(command, 240)
         assert command.returncode == 254, stderr
-        assert "onethrone: no container starts on this machine (podman with crun: " in stderr
+        assert "onethrone: cannot start a container on this machine (podman with crun: " in stderr
         assert box.traces() == before
 
 
@@ -136,8 +136,8 @@ def test_containers_can_be_made_without_root(image: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("containers:3@sid", "'sid' is not a release of Debian"),
-        ("containers:3@bookworm+a/b", "'a/b' is not the name of a package"),
+        ("containers:3@sid", "'sid' is not a supported Debian release"),
+        ("containers:3@bookworm+a/b", "'a/b' is not a valid package name"),
         ("containers:0", "from 1 to 50"),
         ("containers:@trixie", "it is missing"),
     ],

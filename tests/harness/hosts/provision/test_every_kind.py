@@ -238,7 +238,7 @@ def test_each_fault_has_evidence_and_is_undone(run: Path) -> None:
 
 
 def test_cut_connections_lose_no_event(run: Path) -> None:
-    assert "there is a new channel" in (run / "controller.log").read_text()
+    assert "reconnected to the injector" in (run / "controller.log").read_text()
     end = list(read(run))[-1].value
     assert end["complete"], end
     for host in HOSTS:
@@ -249,7 +249,7 @@ def test_logs_and_journals_are_fetched_and_replay_exactly(site: Site, run: Path)
     for host in HOSTS:
         for name in ("zoo.cfg", "server.log", "events.jsonl", "journal.jsonl"):
             assert (run / host / name).stat().st_size > 0, f"{host}/{name}"
-    assert "could not be fetched" not in (run / "controller.log").read_text()
+    assert "could not download" not in (run / "controller.log").read_text()
     assert json.loads(site.box.onethrone("replay", run, "--json"))["verdict_same"] is True
 
 
@@ -268,5 +268,5 @@ def test_hosts_undo_what_a_killed_controller_did_and_clean_removes_its_files(sit
     assert "cut-off" in {reason.code for reason in check(site.box.home / "killed" / "latest").inconclusive}
     disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * heal_after_s)
     wait_for_exit(controller, 60)
-    assert site.box.onethrone("heal", *site.options).count("is undone and removed") == len(HOSTS)
+    assert site.box.onethrone("heal", *site.options).count("cleaned up ") == len(HOSTS)
     assert site.seen(FILES) == ""

@@ -214,7 +214,7 @@ def test_a_persistent_lab_outlives_the_command_that_made_it_until_it_is_ended(tm
         assert at in onethrone("hosts", "list").stdout
         assert onethrone("hosts", "shell", "n2", "--dir", at, "hostname").stdout == "n2\n"
         again = onethrone("hosts", "up", "--dir", at)
-        assert (again.returncode, "a lab is here already" in again.stderr) == (254, True)
+        assert (again.returncode, "already contains a lab" in again.stderr) == (254, True)
         unknown = onethrone("hosts", "shell", "n9", "--dir", at)
         assert (unknown.returncode, "n1, n2" in unknown.stderr) == (254, True)
         supervisor = Lab.open(at).supervisor_pid
@@ -227,7 +227,7 @@ def test_a_persistent_lab_outlives_the_command_that_made_it_until_it_is_ended(tm
     for words in (["down"], ["shell", "n1"]):
         gone = onethrone("hosts", *words, "--dir", at)
         assert gone.returncode == 254
-        assert "no hosts are up here" in gone.stderr
+        assert "no hosts are up in this folder" in gone.stderr
         assert "Traceback" not in gone.stderr
 
 
@@ -294,7 +294,7 @@ def test_without_a_directory_only_a_lab_that_nobody_uses_is_ended(tmp_path: Path
     assert up.startswith(f"up 0 n1 is up in {tmp_path}/made")
     assert listed.startswith(f"list 0 {tmp_path}/made 1 host in use by {me}")
     assert logged_in.startswith(f"down 254 onethrone: the hosts in {tmp_path}/made are in use by {me}")
-    assert beside_one_in_use == f"down 0 the hosts in {tmp_path}/made are gone"
+    assert beside_one_in_use == f"down 0 removed the hosts in {tmp_path}/made"
     assert there == "False"
 
 

@@ -53,7 +53,7 @@ def test_a_supervisor_spares_what_has_taken_the_place_of_its_folder(tmp_path: Pa
 def test_no_lab_is_kept_where_another_user_could_change_its_ssh_config(tmp_path: Path, owner: int, mode: int) -> None:
     os.chown(tmp_path, owner, -1)
     tmp_path.chmod(mode)
-    with pytest.raises(UsageError, match="another user may write"):
+    with pytest.raises(UsageError, match="writable by another user"):
         Lab.up(1, tmp_path).down()
 
 

@@ -104,21 +104,21 @@ def test_the_plan_of_a_simulated_run_may_have_more_servers_than_there_are_hosts(
     [
         ("lab", "it is missing"),
         ("lab:", "it is missing"),
-        ("lab:0", "from 1 to 50; '0' is not one"),
-        ("lab:51", "'51' is not one"),
-        ("lab:-1", "'-1' is not one"),
-        ("lab:1.5", "'1.5' is not one"),
-        ("lab:٣", "is not one"),
-        ("lab:99999999999", "'99999999999' is not one"),
-        ("lab:" + "9" * 1_000_000, "is not one"),
-        ("lba:5", "no kind of host 'lba' (did you mean lab?)"),
-        ("xyzzy:5", "no kind of host 'xyzzy' (there are: lab, containers, vms, ssh"),
-        ("", "no host is named"),
-        (" , ", "no host is named"),
-        ("ssh", "no host is named"),
-        ("n1,n2:22", "'n2:22' is not the name of a host"),
-        ("n1,-oProxyCommand=x", "is not the name of a host"),
-        ("n1,n2,n1", "n1: a host is named twice"),
+        ("lab:0", "from 1 to 50, not '0'"),
+        ("lab:51", "not '51'"),
+        ("lab:-1", "not '-1'"),
+        ("lab:1.5", "not '1.5'"),
+        ("lab:٣", "must be from 1 to 50"),
+        ("lab:99999999999", "not '99999999999'"),
+        ("lab:" + "9" * 1_000_000, "must be from 1 to 50"),
+        ("lba:5", "unknown host type 'lba' (did you mean lab?)"),
+        ("xyzzy:5", "unknown host type 'xyzzy' (available: lab, containers, vms, ssh"),
+        ("", "no hosts were specified"),
+        (" , ", "no hosts were specified"),
+        ("ssh", "no hosts were specified"),
+        ("n1,n2:22", "'n2:22' is not a valid host name"),
+        ("n1,-oProxyCommand=x", "is not a valid host name"),
+        ("n1,n2,n1", "duplicate host name: n1"),
     ],
 )
 def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says: str) -> None:
@@ -127,7 +127,7 @@ def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says:
         registry.parse(text)
     assert says in caught.value.message
     assert len(str(caught.value)) < 300
-    assert caught.value.remedy or "did you mean" in caught.value.message or "there are" in caught.value.message
+    assert caught.value.remedy or "did you mean" in caught.value.message or "available:" in caught.value.message
     assert time.thread_time() - began < 10
 
 
@@ -142,12 +142,12 @@ def test_every_command_refuses_a_wrong_text_alike(argv: list[str], text: str) ->
 
 
 def test_hosts_that_are_made_have_an_ssh_config_of_their_own() -> None:
-    with pytest.raises(UsageError, match="an OpenSSH config of their own"):
+    with pytest.raises(UsageError, match="their own OpenSSH config"):
         registry.parse("lab:3", Path("ssh_config"))
 
 
 def test_nothing_can_be_made_of_hosts_that_exist(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="nothing to make"):
+    with pytest.raises(UsageError, match="nothing to create"):
         registry.up(registry.parse("n1,n2"), tmp_path, persistent=True)
 
 
@@ -170,7 +170,7 @@ def test_a_package_brings_a_scheme(toy: Path) -> None:
 
 
 def test_a_package_that_cannot_be_loaded_is_named(toy: Path) -> None:
-    with pytest.raises(UsageError, match=r"tests\.harness\.no_such_module:PROVISIONER, which makes broken hosts"):
+    with pytest.raises(UsageError, match=r"tests\.harness\.no_such_module:PROVISIONER, which provides broken hosts"):
         registry.parse("broken:2")
 
 
@@ -180,7 +180,7 @@ def test_a_provisioner_that_lacks_a_method_is_refused(tmp_path: Path, monkeypatc
     )
     declare(tmp_path, "old = old_hosts:Old")
     monkeypatch.syspath_prepend(str(tmp_path))
-    with pytest.raises(UsageError, match="it has no missing_tools"):
+    with pytest.raises(UsageError, match="it is missing missing_tools"):
         registry.provisioner("old")
 
 
@@ -190,7 +190,7 @@ def test_two_packages_with_one_scheme_are_refused(toy: Path, tmp_path: Path, mon
     (tmp_path / "more" / "toy_hosts-1.dist-info").rename(tmp_path / "more" / "other_toy-1.dist-info")
     (tmp_path / "more" / "other_toy-1.dist-info" / "METADATA").write_text("Name: other-toy\nVersion: 1\n")
     monkeypatch.syspath_prepend(str(tmp_path / "more"))
-    with pytest.raises(UsageError, match="two packages make toy hosts"):
+    with pytest.raises(UsageError, match="more than one package provides toy hosts"):
         registry.parse("toy:2")
 
 
@@ -205,7 +205,9 @@ def test_what_the_machine_lacks_is_said_before_anything_is_made(
     toy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOY_LACKS", "1")
-    with pytest.raises(UsageError, match=r"cannot make toy hosts: no sshd \(each host's login\)") as caught:
+    with pytest.raises(
+        UsageError, match=r"cannot create toy hosts .*: sshd is missing \(needed for each host's login\)"
+    ) as caught:
         registry.up(registry.parse("toy:2"), tmp_path / "hosts")
     assert "apt-get install openssh-server" in caught.value.remedy
     assert not (tmp_path / "hosts").exists()
@@ -241,8 +243,8 @@ def test_down_may_be_called_twice_and_says_whether_there_was_something(toy: Path
     assert not (tmp_path / "hosts").exists()
     again = onethrone("hosts", "down", "--dir", tmp_path / "hosts")
     assert again.returncode == 254
-    assert "no hosts are up here" in again.stderr
-    assert "makes broken hosts, cannot be loaded" in again.stderr, "which keeps nothing else from being ended"
+    assert "no hosts are up in this folder" in again.stderr
+    assert "which provides broken hosts:" in again.stderr, "which keeps nothing else from being ended"
 
 
 def test_down_removes_what_a_killed_controller_left(toy: Path, tmp_path: Path) -> None:

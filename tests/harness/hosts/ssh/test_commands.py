@@ -61,7 +61,7 @@ def test_a_leap_of_the_wall_clock_ends_no_wait(sshd: Sshd, ssh: SshTransport, mo
 
 def test_a_sixth_command_waits_for_a_channel_and_says_so_when_none_comes(remote: Remote) -> None:
     processes = [remote.spawn("cat") for _ in range(SESSIONS_MAX)]
-    with returns_within(1), pytest.raises(DeadlinePassed, match="no channel was free"):
+    with returns_within(1), pytest.raises(DeadlinePassed, match="no SSH channel became free"):
         remote.spawn("cat", deadline_s=1)
     processes[0].close()
     assert remote.run("echo again").text == "again"
@@ -155,7 +155,7 @@ def test_a_long_running_command_is_talked_to_in_lines(remote: Remote) -> None:
     assert [finished.read_line(60), finished.read_line(60), finished.read_line(60)] == [b"one", b"no newline", None]
     assert finished.wait(60) == finished.status == 3
     wait_until(lambda: finished._channel.closed)
-    with pytest.raises(HostError, match="has ended"):
+    with pytest.raises(HostError, match="has exited"):
         finished.send_line(b"too late")
 
 

@@ -20,7 +20,7 @@ from tests.support.sshd import Sshd, make_key
 
 def test_an_unknown_host_key_is_refused(sshd: Sshd, ssh: SshTransport) -> None:
     sshd.known_hosts.write_text("")
-    with pytest.raises(HostError, match=r"not known|Host key verification failed"):
+    with pytest.raises(HostError, match=r"unknown host key|Host key verification failed"):
         Remote("here", sshd.config, ssh=ssh).connect()
     assert sshd.known_hosts.read_text() == ""
 
@@ -31,7 +31,7 @@ def test_a_changed_host_key_is_refused_also_where_a_new_one_is_accepted(
     other = make_key(tmp_path / "other")
     sshd.known_hosts.write_text(f"[{sshd.address}]:{sshd.port} {other}\n")
     sshd.write_config(StrictHostKeyChecking="accept-new")
-    with pytest.raises(HostError, match=r"not the known one|Host key verification failed"):
+    with pytest.raises(HostError, match=r"host key has changed|Host key verification failed"):
         Remote("here", sshd.config, ssh=ssh).connect()
 
 
@@ -166,7 +166,7 @@ def test_a_broken_config_is_refused_with_its_line(tmp_path: Path, ssh: SshTransp
         Remote("here", tmp_path / "config", ssh=ssh).connect()
     with pytest.raises(UsageError, match="no such file"):
         Remote("here", tmp_path / "missing").connect()
-    with pytest.raises(UsageError, match="not the name of a host"):
+    with pytest.raises(UsageError, match="not a valid host name"):
         Remote("-oProxyCommand=touch /tmp/no", tmp_path / "config").connect()
 
 
@@ -185,7 +185,7 @@ def test_the_command_to_try_by_hand_names_the_config(tmp_path: Path) -> None:
     config.write_text("Host gone\n  HostName 127.0.0.1\n  Port 1\n  StrictHostKeyChecking accept-new\n")
     with pytest.raises(HostError) as raised, Remote("gone", config) as remote:
         remote.run("true")
-    assert raised.value.remedy.endswith(f"try: ssh -F '{config}' gone")
+    assert raised.value.remedy.endswith(f"Try: ssh -F '{config}' gone")
 
 
 def test_a_host_name_that_nobody_knows_is_refused_with_a_reason(tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def test_small_packets_are_not_held_back(remote: Remote) -> None:
 
 
 def test_a_stopped_listener_is_given_up_at_the_deadline(sshd: Sshd, ssh: SshTransport) -> None:
-    with stopped(sshd, listener=True), returns_within(2), pytest.raises(DeadlinePassed, match=r"banner|not logged in"):
+    with stopped(sshd, listener=True), returns_within(2), pytest.raises(DeadlinePassed, match=r"banner|did not log in"):
         Remote("here", sshd.config, ssh=ssh, connect_deadline_s=2).connect()
 
 
@@ -150,7 +150,7 @@ def test_a_command_is_ended_on_the_host_at_its_deadline(
 ) -> None:
     monkeypatch.setattr("onethrone.harness.hosts.ssh.remote.GRACE_S", SLACK_S)  # for the host to say so
     remote.connect()
-    with returns_within(DEADLINE_S), pytest.raises(DeadlinePassed, match="was ended there"):
+    with returns_within(DEADLINE_S), pytest.raises(DeadlinePassed, match="and was killed"):
         remote.run(f"echo $$ > {tmp_path}/pid; exec sleep 600", deadline_s=DEADLINE_S)
     pid = int((tmp_path / "pid").read_text())
     wait_until(lambda: not runs(pid))

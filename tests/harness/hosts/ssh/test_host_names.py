@@ -74,5 +74,5 @@ def test_a_circle_of_includes_ends(tmp_path: Path) -> None:
 
 
 def test_a_config_that_cannot_be_read_is_named(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="cannot be read"):
+    with pytest.raises(UsageError, match="cannot read"):
         host_names(tmp_path / "gone")

@@ -37,7 +37,7 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
     assert [row.why for row in view["group_elections"]["users"].changes.rows] == [
         "",
-        "n2 stepped down by itself.",
+        "n2 stepped down on its own.",
         "n3 was killed (host crash f1).",
     ]
 
@@ -55,7 +55,7 @@ def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explai
 
     view = view_of(builder, tmp_path)
     assert [row["key"] for row in view["groups"]] == ["twice", "late"]
-    assert "had no common leader" in cause(view)
+    assert "did not agree on a leader" in cause(view)
     assert {row["guarantee"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
 
     assert cause(view_of(builder, tmp_path, "late")) == cause(view)
@@ -66,7 +66,7 @@ def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tm
     builder.drop("read-all", at=8.1)
     builder.drop("read-all", at=8.1 + 0.01)
     builder.read_all("n1", [[2, 5]], at=8.1)
-    assert "leads" not in str(view_of(builder, tmp_path)["opening"])
+    assert "is the leader" not in str(view_of(builder, tmp_path)["opening"])
 
 
 def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:
@@ -91,7 +91,7 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
     assert len(view["on_timeline"]) == GROUPS_MAX
     page = render(view, "")
     assert page.count('<details class="group">') == GROUPS_MAX
-    assert BARS_MAX / 2 < page.count("n1 leads epoch") <= BARS_MAX
+    assert BARS_MAX / 2 < page.count("n1 is the leader of epoch") <= BARS_MAX
     assert ELECTIONS_MAX <= page.count("<b><bdi>n1</bdi></b>, epoch") <= ELECTIONS_MAX + 30
     assert "200 of 201 groups" in page
     assert "5 most notable of 30 elections" in page
@@ -105,7 +105,7 @@ def test_the_timeline_has_the_groups_whose_ops_fit(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr("onethrone.harness.report.elections.groups.OPS_MAX", len(ops))
     view = view_of(builder, tmp_path)
     assert list(view["on_timeline"]) == ["a", "b"]
-    assert "The timeline has 2 of them" in render(view, "")
+    assert "The timeline can show 2 groups" in render(view, "")
 
 
 def test_another_group_is_drawn_as_it_would_be_on_its_own_page(tmp_path: Path) -> None:
@@ -127,4 +127,4 @@ def test_you_choose_the_group_of_the_timeline(tmp_path: Path) -> None:
     assert error("users") == ""
     assert '<option value="0">group users<' in (tmp_path / "report.html").read_text()
     assert "this run has no group 'nobody'" in error("nobody")
-    assert "--group is only for --to html" in error("users", "--to", "md")
+    assert "--group works only with --to html" in error("users", "--to", "md")

@@ -56,7 +56,7 @@ def test_the_explanation_says_that_the_old_leader_no_longer_leads(tmp_path: Path
     folder = imported(tmp_path, f"{LED} 59 c looks; 60 a looks; 62 b leads 8")
     shown = incident_view(folder, check(folder))
     assert shown is not None
-    assert "a no longer leads." in [line.text for line in shown.explanation.lines]
+    assert "a loses leadership." in [line.text for line in shown.explanation.lines]
 
 
 @pytest.mark.parametrize(
@@ -128,43 +128,46 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
 @pytest.mark.parametrize(
     ("script", "headline"),
     [
-        (LED + B_WINS, "a lost the lead at 10:01:00; b took over after at least 2.00 s."),
-        (LED + "59 a deposed;" + B_WINS, "a lost the lead at 10:00:59; b took over after 3.00 s."),
-        (LED + "59 a looks;" + B_WINS, "a lost the lead at 10:00:59; b took over after at least 3.00 s."),
+        (LED + B_WINS, "a lost leadership at 10:01:00; b took over after at least 2.00 s."),
+        (LED + "59 a deposed;" + B_WINS, "a lost leadership at 10:00:59; b took over after 3.00 s."),
+        (LED + "59 a looks;" + B_WINS, "a lost leadership at 10:00:59; b took over after at least 3.00 s."),
         (
             LED + "59 a transfer; 59 a looks; 62 a follows b 8",
-            "a lost the lead at 10:00:59; b took over after at most 3.00 s.",
+            "a lost leadership at 10:00:59; b took over after at most 3.00 s.",
         ),
-        (LED + FLAPS, "The leader flapped: it was lost 3 times in 21.00 s, from 10:00:10."),
-        (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost the lead at 10:05:00; it was elected"),
-        (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the logs end."),
-        ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the logs end."),
-        (LED, "a (term 7) is the only leader in the logs, from 10:00:00."),
-        ("0 a starts", "The logs show no established leader."),
-        (LED + "180000 a deposed; 180001 b leads 8", "a lost the lead at Mar 6 12:00:00; b took over after 1.00 s."),
+        (LED + FLAPS, "Leadership flapped: the leader was lost 3 times in 21.00 s, starting at 10:00:10."),
+        (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost leadership at 10:05:00; it was reelected"),
+        (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the end of the logs."),
+        ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the end of the logs."),
+        (LED, "a (term 7) is the only leader in the logs, starting at 10:00:00."),
+        ("0 a starts", "The logs show no confirmed leader."),
+        (LED + "180000 a deposed; 180001 b leads 8", "a lost leadership at Mar 6 12:00:00; b took over after 1.00 s."),
         # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
-        ("0 b looks; 1 b follows a 7; 60 b looks; 60.1 b leads 8", "a lost the lead at 10:01:00; b took"),
-        (LED + B_WINS + "70 b stops; 80 c looks", "a lost the lead at 10:01:00; b took"),
-        (LED + B_WINS + "70 b stops; 180 c looks", "b stopped leading at 10:01:10"),
+        ("0 b looks; 1 b follows a 7; 60 b looks; 60.1 b leads 8", "a lost leadership at 10:01:00; b took"),
+        (LED + B_WINS + "70 b stops; 80 c looks", "a lost leadership at 10:01:00; b took"),
+        (LED + B_WINS + "70 b stops; 180 c looks", "b stopped being leader at 10:01:10"),
         ("0 b starts; 0 b looks; 9 b leads 8", "b (term 8) is the only leader"),
-        ("0 b starts; 0 b looks; 90 b leads 8", "b became the leader at 10:01:30, after at least 1 min 30 s"),
-        ("0 b leader-timeout a; 0 b looks; 3 b leads 8", "a lost the lead at 10:00:00; b took"),
-        ("0 b looks; 3 b leads 8; 9 a led-before; 9 a looks", "a lost the lead at 10:00:00; b took"),
-        ("0 c leader-timeout a; 0 c looks; 8 a deposed; 9 b leads 8", "a lost the lead at 10:00:08; b took"),
-        ("0 c leader-timeout a; 0 c looks; 8 c follows a 7", "c had no leader for at least 8.00 s at 10:00:00; then"),
-        ("0 a leads 7; 5 a looks; 9 a looks", "a stopped leading at 10:00:05, and the logs show no successor."),
-        ("0 b looks; 30 b follows a 8; 39 a led-before", "a became the leader at 10:00:30"),
+        ("0 b starts; 0 b looks; 90 b leads 8", "b became leader at 10:01:30, after at least 1 min 30 s"),
+        ("0 b leader-timeout a; 0 b looks; 3 b leads 8", "a lost leadership at 10:00:00; b took"),
+        ("0 b looks; 3 b leads 8; 9 a led-before; 9 a looks", "a lost leadership at 10:00:00; b took"),
+        ("0 c leader-timeout a; 0 c looks; 8 a deposed; 9 b leads 8", "a lost leadership at 10:00:08; b took"),
+        (
+            "0 c leader-timeout a; 0 c looks; 8 c follows a 7",
+            "c had no leader for at least 8.00 s, starting at 10:00:00;",
+        ),
+        ("0 a leads 7; 5 a looks; 9 a looks", "a stopped being leader at 10:00:05, and the logs show no successor."),
+        ("0 b looks; 30 b follows a 8; 39 a led-before", "a became leader at 10:00:30"),
         # The leader from before the logs is the only server that the others had just lost.
-        ("0 b peer-closed a; 0 b looks; 3 b leads 8", "a lost the lead at 10:00:00; b took"),
-        ("0 b peer-closed a; 0 b peer-closed c; 0 b looks; 3 b leads 8", "b became the leader"),
-        ("0 b peer-refused a; 0 b looks; 3 b leads 8", "b became the leader"),
-        ("0 b peer-lost a; 12 b leader-timeout 10; 12 b looks; 13 b leads 8", "a lost the lead at 10:00:12; b took"),
-        ("0 b peer-closed a; 5 b leads 8", "a lost the lead at 10:00:00; b took over after at least 5.00 s."),
+        ("0 b peer-closed a; 0 b looks; 3 b leads 8", "a lost leadership at 10:00:00; b took"),
+        ("0 b peer-closed a; 0 b peer-closed c; 0 b looks; 3 b leads 8", "b became leader"),
+        ("0 b peer-refused a; 0 b looks; 3 b leads 8", "b became leader"),
+        ("0 b peer-lost a; 12 b leader-timeout 10; 12 b looks; 13 b leads 8", "a lost leadership at 10:00:12; b took"),
+        ("0 b peer-closed a; 5 b leads 8", "a lost leadership at 10:00:00; b took over after at least 5.00 s."),
         ("0 b peer-closed a; 50 b leads 8", "b (term 8) is the only leader"),
-        ("0 c follows b 8; 0 b leads 8; 9 a looks", "a lost the lead at 10:00:00, and b took over."),
+        ("0 c follows b 8; 0 b leads 8; 9 a looks", "a lost leadership at 10:00:00, and b took over."),
         ("0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
-        ("0 a elected; 0 b elected", "The logs show no established leader.\na and b won an election, but were not"),
-        (LED + "5 b leads 7", "Invalid: "),
+        ("0 a elected; 0 b elected", "The logs show no confirmed leader.\na and b won an election"),
+        (LED + "5 b leads 7", "FAILED: "),
     ],
 )
 def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline: str) -> None:
@@ -174,7 +177,7 @@ def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline:
 def test_a_leader_is_shown_with_its_election_and_its_followers(tmp_path: Path) -> None:
     text = told(imported(tmp_path, "0 a looks; 1 a elected; 2 a leads 7; 3 b follows a 7"))
     assert "elected at 10:00:01.000; b follows at 10:00:03.000\n" in text
-    assert "not established" not in text
+    assert "never confirmed" not in text
 
 
 @pytest.mark.parametrize(
@@ -198,16 +201,18 @@ def test_a_system_without_a_standing_leader_has_no_gaps(tmp_path: Path) -> None:
     ("zone", "time"), [("+02:00", "12:01:00"), ("America/New_York", "05:01:00"), ("/", "10:01:00")]
 )
 def test_times_are_in_the_zone_of_the_logs(tmp_path: Path, zone: str, time: str) -> None:
-    assert f"a lost the lead at {time}" in told(imported(tmp_path, LED + B_WINS, zone=zone))
+    assert f"a lost leadership at {time}" in told(imported(tmp_path, LED + B_WINS, zone=zone))
 
 
 def test_only_a_gap_between_two_clocks_is_uncertain(tmp_path: Path) -> None:
     across, bounded, unbounded = LED + "59 a deposed;" + B_WINS, {"min_ns": -1, "max_ns": 1}, {"max_ns": 1}
     assert "3.00 s ± 50 ms." in told(imported(tmp_path, across, clocks={"b": bounded}))
-    assert "3.00 s if the clocks of a and b agree." in told(imported(tmp_path, across, clocks={"b": unbounded}))
+    assert "3.00 s assuming that the clocks of a and b agree." in told(
+        imported(tmp_path, across, clocks={"b": unbounded})
+    )
     both_notice = LED + "59.99 c looks;" + B_WINS
     assert "at least 2.00 s (at most 1 min 2 s). " in told(imported(tmp_path, both_notice, clocks={"b": unbounded}))
-    assert "at least 2.00 s (at most 1 min 2 s). b gave up" in told(
+    assert "at least 2.00 s (at most 1 min 2 s). b stopped following" in told(
         imported(tmp_path, LED + B_WINS, clocks={"b": unbounded})
     )
 
@@ -228,11 +233,11 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
         run_markdown(folder, verdict),
         page,
     ):
-        for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "There is no log of a"):
+        for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "There is no log from a"):
             assert fact in text
-        assert "7 of 9 lines understood" in text
+        assert "7 of 9 lines recognized" in text
         assert f"onethrone run --schedule {folder}" in text
-        assert ("Invalid" in text) == bool(forged)
+        assert ("FAILED" in text) == bool(forged)
         assert not re.search(r"(no|0|without a|verified) fault", text, re.IGNORECASE)
     assert onethrone("check", folder, "--json").json["incident"]["gaps"][0]["cause"] == "disconnected"
     assert api.load(folder).elections[:2] == [
@@ -296,7 +301,7 @@ def test_endless_elections_are_cut_and_it_says_so(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(incident_page, "OPS_MAX", 10)
     folder = imported(tmp_path, "".join(f"{n} a looks; {n}.5 a leads {n + 1};" for n in range(50)))
     assert len(of_history(folder).leaders) == 10
-    assert "this summary ends at" in told(folder)
+    assert "this summary stops at" in told(folder)
     assert any("too long for this page" in note for note in build(folder, check(folder))["notes"])
 
 
@@ -334,10 +339,16 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
     ("events", "cause", "fault_type", "length_s", "difference"),
     [
         ("59 a stops", "stopped", "stop", 3, ""),
-        ("59 a stops", "stopped", "stop", 0.3, "outage lasted 3.00 s, and the run's 300 ms"),
-        ("59 a stops", "stopped", "stop", 30, "outage lasted 3.00 s, and the run's 30.00 s"),
-        ("59 a looks", "isolated", "partition", 3, "cause was resigned, and the run's was isolated (partition)"),
-        ("", "killed", "kill", 3, "cause is not in the logs"),
+        ("59 a stops", "stopped", "stop", 0.3, "outage lasted 3.00 s, while this run's lasted 300 ms"),
+        ("59 a stops", "stopped", "stop", 30, "outage lasted 3.00 s, while this run's lasted 30.00 s"),
+        (
+            "59 a looks",
+            "isolated",
+            "partition",
+            3,
+            "cause was resigned, while this run's cause was isolated (partition)",
+        ),
+        ("", "killed", "kill", 3, "cause is not shown in the logs"),
         ("59 a disk-full; 59 a looks", "crashed", "disk-full", 3, ""),
         ("59 a disk-full; 59 a looks", "killed", "kill", 3, "cause was disk-full"),
         ("59 a disk-full; 59 a looks", "crashed", "disk-failing", 3, "cause was disk-full"),
@@ -400,7 +411,7 @@ def test_the_report_of_a_repeat_has_both_sequences(tmp_path: Path) -> None:
     incident_file.write(run, of_history(imported(tmp_path, LED + B_WINS)))
     page = write_report(run, verdict, run / "report.html", "").read_text(encoding="utf-8")
     for text in (page, run_markdown(run, verdict)):
-        assert re.search("The incident and this run.*a, epoch 7.*n5, epoch 1.*b, epoch 8", text, re.DOTALL)
+        assert re.search("Comparison with the incident.*a, epoch 7.*n5, epoch 1.*b, epoch 8", text, re.DOTALL)
     (run / incident_file.FILE_NAME).write_text(json.dumps({"leaders": 5}))
     assert "incident" not in run_markdown(run, verdict)
 

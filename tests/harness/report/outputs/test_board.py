@@ -61,7 +61,7 @@ def test_find_goes_to_a_time_and_to_an_op_and_says_when_there_is_nothing(open_re
     page.keyboard.press("Enter")
     expect(page.locator("#lines .here .line")).to_have_text("13")
     page.locator("#find").fill("no such thing")
-    expect(page.locator("#found")).to_have_text("Nothing found")
+    expect(page.locator("#found")).to_have_text("No matches")
 
 
 def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_the_one_that_was_clicked(

@@ -61,9 +61,9 @@ def test_only_block_comments_that_begin_a_line_are_left_out() -> None:
                 "b.js": "import { c } from './c.js';\nexport const b = c;\n",
                 "c.js": "\nimport { b } from './b.js';\nexport const c = b;\n",
             },
-            "c.js:2: imports in a cycle: b.js → c.js → b.js. Move what they share to its own module",
+            "c.js:2: circular import: b.js → c.js → b.js",
         ),
-        ({"a.js": "import { a } from './a.js';\nexport const a = 1;\n"}, "a.js:1: imports in a cycle: a.js → a.js"),
+        ({"a.js": "import { a } from './a.js';\nexport const a = 1;\n"}, "a.js:1: circular import: a.js → a.js"),
         ({"a.js": "export const a = 1;\nexport function a() {}\n"}, "a.js:2: exports `a` twice"),
         (
             {

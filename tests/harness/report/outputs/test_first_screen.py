@@ -41,7 +41,7 @@ def test_it_has_the_impact_the_explanation_the_next_command_and_all_lanes_at_tha
     open_report: Open, tmp_path: Path
 ) -> None:
     page = open_history(open_report, two_leaders(), tmp_path)
-    expect(page.locator("h1")).to_contain_text("Invalid: Two leaders in epoch 1.")
+    expect(page.locator("h1")).to_contain_text("FAILED: Two leaders in epoch 1.")
     for part in ("h1", "#explanation", "#next", "#lanes"):
         expect(page.locator(part)).to_be_in_viewport(ratio=1)
     opened = view(page)
@@ -51,7 +51,7 @@ def test_it_has_the_impact_the_explanation_the_next_command_and_all_lanes_at_tha
     assert 2 <= lines <= 6
     labels = drawn_labels(page)
     assert {str(number) for number in range(1, lines + 1)} <= labels
-    assert "partition: n1 is cut off from n2, n3, n4 and n5" in labels
+    assert "partition: n1 is isolated from n2, n3, n4 and n5" in labels
     expect(page.locator("#legend [data-entry=blamed]")).to_be_visible()
 
     page.keyboard.press("0")
@@ -66,15 +66,15 @@ def test_an_inconclusive_run_says_why_and_what_to_do_and_a_passing_one_lists_onl
 ) -> None:
     builder = good()
     page = open_history(open_report, builder, tmp_path)
-    expect(page.locator("h1")).to_contain_text("Valid: ")
+    expect(page.locator("h1")).to_contain_text("PASSED: ")
     expect(page.locator(".advice, #violated")).to_have_count(0)
     checked = [result.name for result in check(tmp_path).results if result.checked]
     expect(page.locator(".tally a")).to_have_text(checked)
 
     builder.entries = [entry for entry in builder.entries if entry[2].f != "end"]
     page = open_history(open_report, builder, tmp_path)
-    expect(page.locator("h1")).to_contain_text("Unknown: The history ends before the run did.")
-    expect(page.locator(".advice")).to_contain_text("run it again")
+    expect(page.locator("h1")).to_contain_text("INCONCLUSIVE: The history is incomplete.")
+    expect(page.locator(".advice")).to_contain_text("repeat it")
 
 
 def test_every_section_has_a_link_and_an_empty_one_has_neither(open_report: Open, tmp_path: Path) -> None:
@@ -161,7 +161,7 @@ def test_a_relative_path_stays_while_it_leads_to_the_page(
         for folder, name, hints in ((made, "results/run", 1), (moved, moved, 0)):
             page.goto((folder / "report.html").as_uri())
             expect(page.locator("#next span").last).to_have_text(str(name))
-            expect(page.get_by_text("Run commands in the folder that contains results/.")).to_have_count(hints)
+            expect(page.get_by_text("Run these commands in the folder that contains results/.")).to_have_count(hints)
 
 
 def test_the_commands_name_the_folder_that_the_page_is_in(chromium: Browser, tmp_path: Path) -> None:

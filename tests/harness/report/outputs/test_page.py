@@ -46,7 +46,7 @@ def pixels(page: Page, colour: str) -> int:
 
 def test_the_verdict_comes_first_and_the_command_that_runs_it_again_is_there_to_copy(open_report: Open) -> None:
     page = open_report(a_minute(), PASSED)
-    expect(page.locator("h1")).to_contain_text("Valid: each of 5 epochs had one leader.")
+    expect(page.locator("h1")).to_contain_text("PASSED: each of 5 epochs had one leader.")
     expect(page).to_have_title(re.compile("passed"))
     expect(page.locator("#next")).to_have_text(RERUN)
     page.locator("[data-copy=next]").evaluate(  # it says so for a moment only
@@ -66,7 +66,7 @@ def test_colors_say_what_a_server_is_and_only_what_is_wrong_is_red(open_report: 
     for name in ("--leader", "--follower", "--leaderless", "--fault"):
         assert pixels(page, name) > 100, name
     expect(page.locator("#legend li:visible")).to_have_text(
-        ["leader", "follower", "no leader", "down", "paused or cut off", "fault", "fault in the story", "link cut"]
+        ["leader", "follower", "no leader", "down", "paused or isolated", "fault", "related fault", "link blocked"]
     )
     builder = HistoryBuilder(3)
     builder.elect("n3", epoch=1, at=0.5)
@@ -136,7 +136,7 @@ def test_hovering_a_fault_shows_from_whom_packets_are_dropped(open_report: Open)
     canvas = page.locator("#lanes")
     page.mouse.move(x, canvas.evaluate("e => e.getBoundingClientRect().top + Number(e.dataset.faults) + 8"))
     expect(page.locator("#tip")).to_contain_text("partition f1")
-    expect(page.locator("#tip")).to_contain_text("cut off from n2, n3 and n4")
+    expect(page.locator("#tip")).to_contain_text("isolated from n2, n3 and n4")
 
 
 def test_the_wheel_zooms_about_the_pointer_and_a_drag_pans(open_report: Open) -> None:
@@ -239,7 +239,7 @@ def test_a_violation_says_what_when_who_and_why_and_is_jumped_to(open_report: Op
     verdict = failed_verdict(builder)
     page = open_report(builder, verdict)
     box = page.locator(".violation")
-    for words in ("unique-leader", "two established leaders", "9.379 s", "n4 n5", "Why:"):
+    for words in ("unique-leader", "had two leaders", "9.379 s", "n4 n5", "What happened:"):
         expect(box).to_contain_text(words)
     expect(page.locator("#leaderships tr.alarm")).to_have_count(2)
     page.locator("[data-violation]").click()
@@ -404,7 +404,7 @@ def test_a_page_that_has_loaded_is_whole_so_that_it_can_be_printed_at_once(open_
 def test_without_javascript_everything_but_the_timeline_is_there(open_report: Open) -> None:
     builder = a_minute(two_leaders=True)
     page = open_report(builder, failed_verdict(builder), java_script_enabled=False)
-    expect(page.locator("h1")).to_contain_text("Invalid")
+    expect(page.locator("h1")).to_contain_text("FAILED")
     expect(page.locator("#leaderships tbody tr")).to_have_count(5)
     expect(page.locator("#faults tbody tr")).to_have_count(8)
     expect(page.locator("#timeline noscript")).to_be_visible()

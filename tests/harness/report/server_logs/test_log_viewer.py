@@ -89,7 +89,7 @@ def test_lines_are_filtered_and_an_op_leads_to_its_line_and_back(open_report: Op
     page.fill("#log-search", "SERVER STARTS")
     assert shown("mark") == {"server starts"}
     page.fill("#log-search", "(.*")
-    expect(page.locator("#log-list")).to_have_text("No line matches these filters.")
+    expect(page.locator("#log-list")).to_have_text("No lines match these filters.")
 
     proof = verdict.worst_first[0].ops[0]
     page.locator(f'a[href="#log-op-{proof}"]:visible').first.click()  # the filters hide its line, so they are cleared
@@ -105,9 +105,9 @@ def test_a_cut_log_says_what_is_missing(open_report: Open, tmp_path: Path, monke
     monkeypatch.setattr(log_excerpt, "LINES_MAX", 20)
     page = open_report(run_of(a_minute(), tmp_path), PASSED)
     expect(page.locator("#log-help")).to_contain_text("The logs are too large for this page")
-    expect(page.locator(".log-row.gap").first).to_contain_text(re.compile(r"\d+ lines only in n\d/server.log"))
+    expect(page.locator(".log-row.gap").first).to_contain_text(re.compile(r"\d+ lines omitted; see n\d/server.log"))
     page.evaluate("location.hash = '#log-n2/server.log:400'")
-    expect(page.locator("#log-detail")).to_have_text("Line 400 of n2/server.log is not in this page.")
+    expect(page.locator("#log-detail")).to_have_text("Line 400 of n2/server.log is not included in this page.")
 
 
 def test_a_run_without_logs_has_no_such_section(open_report: Open) -> None:
@@ -139,12 +139,12 @@ def test_hostile_lines_are_inert(open_report: Open, tmp_path: Path) -> None:
     page.fill("#log-search", "hostile")
     *texts, long, after, in_json = page.locator(".log-row code").all_text_contents()
     assert texts == [f"hostile {text}" for text in HOSTILE.values()]
-    assert re.fullmatch(r"hostile x{992} \.\.\. \(50\s000\s\d{3} bytes in all\)", long)
+    assert re.fullmatch(r"hostile x{992} \.\.\. \(50\s000\s\d{3} bytes in total\)", long)
     assert (after, in_json) == ("hostile the line after", r"hostile \u202e<b>\n")
     page.locator("#log-list").focus()
     for key in ("Home", *["ArrowDown"] * len(HOSTILE)):
         page.keyboard.press(key)
         assert page.locator("#logs :is(img, script, b)").count() == 0
-    expect(page.locator("#log-detail")).to_contain_text("bytes in all")
+    expect(page.locator("#log-detail")).to_contain_text("bytes in total")
     assert page.evaluate("document.documentElement.scrollWidth") <= 390
     assert (tmp_path / "report.html").stat().st_size < 1e6

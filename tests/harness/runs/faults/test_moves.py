@@ -234,7 +234,7 @@ def test_nobody_moves_whom_a_peer_knows_by_address_or_while_a_host_is_frozen(lab
     requests = lab.resolve("new-address", "n1").requests(lab.homes)
     answer = Moves(lab.cluster, lab.hosts.injectors, servers, DIRECTORY).send_all(requests, DEADLINE_S)["n1"]
     assert (answer.ok, answer.unknown) == (False, False)
-    assert "files of n3 have the address of n1" in answer.error
+    assert "files of n3 refer to n1 by address" in answer.error
     lab.hosts.injectors["n2"].offline = True
     try:
         assert "n2 is frozen" in lab.moves.send_all(requests, DEADLINE_S)["n1"].error

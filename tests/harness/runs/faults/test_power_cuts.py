@@ -80,13 +80,13 @@ def test_the_loss_is_put_into_words() -> None:
         "n1: 1,200 bytes lost in 2 files",
         "n2: 1 byte lost in a",
         "n3: nothing lost",
-        "n4: only killed, since we cannot tell what it had synced: it uses io_uring",
+        "n4: the server was only killed, because its unsynced data could not be tracked: it uses io_uring",
         "n5: nothing lost, db may have kept unsynced data (it is large)",
     ]
     describe = FAULT_TYPES["power-cut"].describe
-    assert describe(True, ["n1"], {"evidence": evidence}) == "n1 dies in a power cut that takes 1,201 unsynced bytes"
+    assert describe(True, ["n1"], {"evidence": evidence}) == "n1 loses power (1,201 unsynced bytes lost)"
     for other in ({"n1": {"status": "off"}}, {"n1": 3}, None):
-        assert describe(True, ["n1"], {"evidence": other}) == "n1 dies in a power cut"
+        assert describe(True, ["n1"], {"evidence": other}) == "n1 loses power"
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ def test_a_server_that_does_not_sync_its_log_is_caught_and_the_run_replays(tmp_p
     assert json.loads(onethrone("replay", run, "--json").stdout)["verdict_same"] is True
 
 
-@pytest.mark.parametrize(("store", "refusal"), [("etcd", ""), ("redis", ""), ("kubernetes", "would overlap")])
+@pytest.mark.parametrize(("store", "refusal"), [("etcd", ""), ("redis", ""), ("kubernetes", "would then overlap")])
 def test_only_a_store_that_syncs_its_leases_may_lose_its_power(store: str, refusal: str) -> None:
     with ExitStack() as resources:
         plan, _ = plan_of({"store": store, "candidate": "sleep 1000"}, resources, dry_run=True)

@@ -113,8 +113,8 @@ def test_a_command_that_refuses_or_says_nonsense_is_a_reason_in_its_own_words(tm
     script.write_text("#!/bin/sh\necho no such machine: $2 >&2; exit 3\n")
     script.chmod(0o755)
     assert "no such machine: n1" in capabilities(PowerCommand((str(script),)), "n1")["freeze"]
-    assert "prints 'status n1'" in capabilities(PowerCommand(("echo",)), "n1")["power"]
-    assert "cannot be run" in capabilities(PowerCommand((str(tmp_path / "none"),)), "n1")["power"]
+    assert "printed 'status n1'" in capabilities(PowerCommand(("echo",)), "n1")["power"]
+    assert "cannot run" in capabilities(PowerCommand((str(tmp_path / "none"),)), "n1")["power"]
     assert "power_command" in capabilities(None, "n1")["freeze"]
     with pytest.raises(HostError, match="no such machine"), PowerController(PowerCommand((str(script),)), 30) as power:
         power.do(FREEZE, "n1")

@@ -32,6 +32,6 @@ def test_the_death_of_a_supervisor_of_syncs_is_our_failure_and_blames_nobody(tmp
             output, _ = wait_for_exit(controller, 240)
         assert [on_host(lab, name, "pgrep -f '[.]py[z]|of sync[s]' || true") for name in lab.hosts] == [""] * 3
     assert controller.returncode == 2, output
-    assert f"{host}: the supervisor of its server's syncs ended" in output
+    assert f"{host}: the process that intercepts disk syncs exited" in output
     verdict = check(latest_run(tmp_path))
     assert (verdict.valid, verdict.violated) == ("unknown", [])

@@ -63,7 +63,7 @@ def test_a_block_that_raises_does_not_wait_for_the_end_of_a_timed_fault(live: on
 
 
 def test_errors_end_with_what_the_cluster_was_doing(live: onethrone.Cluster) -> None:
-    state = rf"(?s)Cluster: n1 paused, n2 .*Faults in force: f\d+ pause of n1.*{live.folder.name}$"
+    state = rf"(?s)Cluster: n1 paused, n2 .*Active faults: f\d+ pause on n1.*{live.folder.name}$"
     with live.pause("n1"):
         for misuse in (
             lambda: live.kill("n9"),

@@ -65,7 +65,7 @@ class Refused(onethrone.Client):
 def test_a_client_that_opens_nowhere_leads_to_the_logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(custom, "FIRST_OPEN_S", 0.1)
     cluster = onethrone.Cluster(workload=Refused, results=tmp_path)
-    with pytest.raises(UsageError, match="Refused opens on no host") as refusal:
+    with pytest.raises(UsageError, match="Refused could not connect to any host") as refusal:
         cluster.start()
     assert f"Run: {cluster.folder}" in str(refusal.value)
 

@@ -131,7 +131,7 @@ def test_the_controller_refuses_a_schedule_and_imports_nothing_from_the_working_
     monkeypatch.syspath_prepend(tmp_path)
     for name in ("node", "queue", "paramiko", "tomllib"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit(3)")
-    with pytest.raises(UsageError, match="not from a schedule"):
+    with pytest.raises(UsageError, match="cannot use a schedule"):
         onethrone.Cluster(schedule=[{"type": "kill", "targets": "leader"}]).start()
     assert not (tmp_path / "results").exists()
 

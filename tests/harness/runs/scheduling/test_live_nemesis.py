@@ -83,7 +83,7 @@ class Bench:
         return False
 
     def describe_deadline(self) -> str:
-        return "the cluster has not converged in time"
+        return "the cluster did not recover in time"
 
     def outcome(self) -> str:
         return self.answer
@@ -137,14 +137,14 @@ def test_a_wait_becomes_the_condition_of_the_next_step_only(bench: Bench) -> Non
 @pytest.mark.parametrize(
     ("request_", "error"),
     [
-        (("murder", ["n1"]), "there is no kind 'murder'"),
-        (("kill", ["n9"]), "there is no host or target 'n9'"),
-        (("kill", []), "kill needs targets"),
-        (("kill", ["working"]), "working needs candidates for a lease"),
-        (("loss", ["n1"]), "loss needs percent"),
-        (("delay", ["n1"], "", {"delay_ms": 5}), "cannot do delay: no netem here"),
+        (("murder", ["n1"]), "unknown fault type 'murder'"),
+        (("kill", ["n9"]), "unknown host or target 'n9'"),
+        (("kill", []), "kill needs a target"),
+        (("kill", ["working"]), "working only applies to candidates"),
+        (("loss", ["n1"]), "needs the parameter percent"),
+        (("delay", ["n1"], "", {"delay_ms": 5}), "cannot inject delay on .*: no netem here"),
         (("clock", ["n1"], "", {"change": "freeze"}), r"(?s)before the servers start.*faults=\['clock'\]"),
-        (("rolling-restart", ["n1"]), "each chooses its own servers"),
+        (("rolling-restart", ["n1"]), "picks its own servers"),
     ],
 )
 def test_a_wrong_request_says_why_and_leaves_no_trace(bench: Bench, request_: tuple[Any, ...], error: str) -> None:
@@ -167,9 +167,9 @@ def test_requests_keep_to_the_limits(bench: Bench) -> None:
     bench.nemesis.start("pause", ["n1"])
     bench.nemesis.start("kill", ["n1"])
     for request, error in [
-        (("kill", ["n2"]), "n1 and n2 would be broken at the same time"),
-        (("kill", ["n3"]), "n3 may never be hit"),
-        (("partition", ["n1"]), "n3 may never be hit"),
+        (("kill", ["n2"]), "n1 and n2 would be down or degraded at the same time"),
+        (("kill", ["n3"]), "n3 is excluded from all faults"),
+        (("partition", ["n1"]), "`never` protects n3"),
     ]:
         with pytest.raises(UsageError, match=error):
             bench.nemesis.start(*request)
@@ -178,7 +178,7 @@ def test_requests_keep_to_the_limits(bench: Bench) -> None:
 
 def test_a_fault_that_one_host_refuses_is_undone_on_the_others_before_the_error(bench: Bench) -> None:
     bench.refused = "net"
-    with pytest.raises(HarnessError, match="f1 partition is not in effect: n1: not today"):
+    with pytest.raises(HarnessError, match="f1 partition did not take effect: n1: not today"):
         bench.nemesis.start("partition", ["n2"])
     assert not bench.in_force
     assert bench.nemesis.start("kill", ["n2"]).id == "f2"
@@ -189,7 +189,7 @@ def test_no_fault_begins_after_one_that_could_not_be_undone(bench: Bench) -> Non
     bench.nemesis.start("kill", ["n1"])
     with pytest.raises(HarnessError, match="f1 kill could not be undone on n1: not today"):
         bench.nemesis.stop("f1")
-    with pytest.raises(HarnessError, match="may not begin: f1 kill could not be undone"):
+    with pytest.raises(HarnessError, match=r"cannot inject .*: f1 kill could not be undone"):
         bench.nemesis.start("kill", ["n3"])
 
 
@@ -216,7 +216,7 @@ def test_a_fault_with_a_length_ends_by_itself(bench: Bench) -> None:
 def test_random_faults_go_on_until_they_are_stopped_and_leave_the_tests_own_fault(bench: Bench) -> None:
     own = bench.nemesis.start("kill", ["n1"])
     bench.nemesis.start_random_faults(["pause"])
-    with pytest.raises(UsageError, match="a storm is running already"):
+    with pytest.raises(UsageError, match="already being injected"):
         bench.nemesis.start_random_faults()
     eventually(lambda: len(bench.saved()) > 2)
     bench.nemesis.stop_random_faults()
@@ -257,7 +257,7 @@ def test_a_request_for_the_leader_waits_for_one_and_can_be_interrupted(bench: Be
     with ThreadPoolExecutor(1) as pool:
         interrupted = pool.submit(bench.nemesis.start, "kill", ["leader"])
         eventually(lambda: (bench.nemesis.interrupt(), interrupted.done())[1])  # type: ignore[func-returns-value]
-        assert "interrupted before it began" in str(interrupted.exception())
+        assert "interrupted before it started" in str(interrupted.exception())
         started = pool.submit(bench.nemesis.start, "kill", ["leader"])
         bench.elect("n3")
         assert started.result(DEADLINE_S).hosts == ("n3",)

@@ -66,7 +66,9 @@ def test_a_stop_that_hosts_refuse_is_sent_again_until_they_confirm_it(tmp_path: 
         nonlocal requests
         requests += 1
         if requests in (2, 3):
-            return {host: Answer(ok=False, error="the clock runs at the rate 29.980, not 1.000") for host in orders}
+            return {
+                host: Answer(ok=False, error="the clock runs at 29.980x speed instead of 1.000x") for host in orders
+            }
         return yes(orders)
 
     ops, errors = conducted(tmp_path / "history.jsonl", refuse_twice, FREEZE)
@@ -155,7 +157,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         outcomes = iter(["", "", "", "converged"])
 
         def describe_deadline(self) -> str:
-            return "the cluster has not converged in time"
+            return "the cluster did not recover in time"
 
         def outcome(self) -> str:
             return next(self.outcomes)

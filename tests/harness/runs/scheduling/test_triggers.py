@@ -73,7 +73,7 @@ def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_co
     assert gone.earliest <= killed["ok start"].time
     missed = ops("f2")
     assert list(missed) == ["invoke arm", "fail arm"]
-    assert "the event did not come within 4 s" in str(missed["fail arm"].error)
+    assert "the event did not occur within 4 s" in str(missed["fail arm"].error)
 
 
 def test_a_fault_that_is_disarmed_or_undone_does_nothing_when_its_event_comes(one: Ensemble) -> None:

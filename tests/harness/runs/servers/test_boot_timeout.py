@@ -75,6 +75,6 @@ def test_a_campaign_stops_at_its_check_if_no_leader_is_ever_elected(tmp_path: Pa
     options = ("--hosts", "lab:3", "--jobs", "1", "--for", "8h", "--start-timeout", "4", "--results", tmp_path / "out")
     result = onethrone("campaign", "--system", system, *options)
     assert result.returncode == 254, result.stderr
-    assert "not every server follows one leader 4 s after the start" in result.stderr
+    assert "did not agree on a leader within 4 s" in result.stderr
     assert "n1 logged: ERROR: no route to any peer" in result.stderr
     assert not list(tmp_path.glob("out/*/*/campaign.jsonl"))

@@ -47,7 +47,7 @@ def test_systems_use_names_only_if_every_host_has_a_resolver(name: str) -> None:
 
 
 def test_a_system_that_uses_addresses_cannot_have_the_fault() -> None:
-    for name, reason in (("consul", "consul knows its servers by their addresses, not by names"), ("etcd", None)):
+    for name, reason in (("consul", "consul identifies its servers by address, not by DNS name"), ("etcd", None)):
         system = system_on(name, cluster_of())
         capabilities = run_schedule.perfect_capabilities(HOSTS, system)
         assert run_schedule.impossible_fault_types(system, capabilities).get("dns") == reason
@@ -73,7 +73,7 @@ def test_aliases_may_be_shared_but_must_be_dns_names() -> None:
     server = replace(system_on("etcd", cluster_of()).server("n1"), hostname="")
     servers = {"n1": replace(server, aliases=["DB", "db.", "one"]), "n2": replace(server, aliases=["db"])}
     assert dns_names.records(cluster_of(), servers, "n1")["names"] == {"db": ["n1", "n2"], "one": ["n1"]}
-    with pytest.raises(UsageError, match="'a/b' cannot be a DNS name"):
+    with pytest.raises(UsageError, match="'a/b' is not a valid DNS name"):
         dns_names.records(cluster_of(), {"n1": replace(server, aliases=["a/b"])}, "n1")
 
 

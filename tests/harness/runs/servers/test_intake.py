@@ -203,7 +203,7 @@ def test_a_violation_that_is_recorded_after_a_line_that_cannot_be_used_is_still_
 def test_a_leader_without_an_epoch_refuses_a_run_that_checks_epochs(hosts: LocalHosts) -> None:
     hosts.write("n2", HOSTILE["established without an epoch"]())
     hosts.end()
-    assert "n2 leads without an epoch" in str(hosts.intake.refusal)
+    assert "n2 became leader without reporting an epoch" in str(hosts.intake.refusal)
 
 
 def test_all_lines_that_can_be_used_count(hosts: LocalHosts) -> None:
@@ -219,7 +219,7 @@ def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(hosts: LocalHosts)
     hosts.write("n2", follows(2, 1, 1), follows(2, 1, 1)[:50])
     verdict = hosts.end()
     (unreadable,) = hosts.ops("unreadable")
-    assert "it has no end" in unreadable.value["why"]
+    assert "no final newline" in unreadable.value["why"]
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
 
@@ -294,7 +294,7 @@ def test_a_reader_that_fails_leaves_a_line_that_could_not_be_used(hosts: LocalHo
     (unreadable,) = hosts.ops("unreadable")
     assert unreadable.value == {
         "line": f"fail {now}",
-        "why": f"the parser of onethrone's log failed: KeyError: 'fail {now}'",
+        "why": f"the log parser for onethrone failed: KeyError: 'fail {now}'",
     }
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 3, "received": 2}
 
@@ -404,15 +404,15 @@ def test_a_servers_wait_for_a_cpu_is_recorded_with_the_time_of_its_sample(hosts:
 @pytest.mark.parametrize(
     ("event", "expected"),
     [
-        ({"event": "lost", "reason": "it burnt"}, "n2: it is lost: it burnt"),
-        ({"event": "missed", "count": 7}, "n2: the controller lost 7 of its injector's events"),
-        ({"event": "tail-failed", "stream": "events", "error": "EIO"}, "n2: its events cannot be read: EIO"),
+        ({"event": "lost", "reason": "it burnt"}, "n2: lost contact with the host: it burnt"),
+        ({"event": "missed", "count": 7}, "n2: the controller missed 7 of the fault injector's events"),
+        ({"event": "tail-failed", "stream": "events", "error": "EIO"}, "n2: cannot read the server's events: EIO"),
         (
             {"event": "healed", "why": "silence", "faults": []},
-            "n2: its injector received nothing from the controller for too long, and undid every fault",
+            "n2: the fault injector did not hear from the controller for too long, so it undid all faults",
         ),
         ({"event": "healed", "why": "asked", "faults": []}, ""),
-        ({"event": "stopped", "how": "exit", "code": []}, "n2: the event 'stopped' of its injector is not in the"),
+        ({"event": "stopped", "how": "exit", "code": []}, "n2: could not record the injector event 'stopped'"),
     ],
 )
 def test_what_makes_a_run_incomplete_is_said_at_once(
@@ -548,4 +548,4 @@ def test_the_verdict_says_that_our_limit_on_a_log_killed_the_server(tmp_path: Pa
     hosts.intake.on_event("n1", {"event": "stopped", "host_time": now, "code": 137, "asked": False})
     verdict = hosts.end()
     assert (verdict.valid, verdict.violations) == ("unknown", [])
-    assert "we killed the server on n1, because its log is too long" in verdict.headline
+    assert "Onethrone killed the server on n1, because its log is too long" in verdict.headline

@@ -169,7 +169,7 @@ def test_a_controller_that_stood_still_until_the_injectors_exited_knows_nothing(
     run.stand_still(3.5 * HEAL_AFTER_S)
     verdict, output = run.end()
     assert_blames_nobody(verdict)
-    assert re.search("undid every fault|it is lost", output), output
+    assert re.search("undid all faults|lost contact with the host", output), output
 
 
 @SHORT_FINAL_READS
@@ -181,21 +181,21 @@ def test_injectors_killed_while_the_controller_stood_still_blame_nobody(run: Run
     run.process.send_signal(signal.SIGCONT)
     verdict, output = run.end()
     assert_blames_nobody(verdict)
-    assert re.search("n3: .*(undid every fault|it is lost)", output), output
+    assert re.search("n3: .*(undid all faults|lost contact with the host)", output), output
 
 
 def test_a_host_whose_injector_and_watchdog_were_killed_is_lost_at_once_and_its_server_is_ended(run: Run) -> None:
     on_host(run.lab, "n2", "pkill -9 -f '[o]nethrone-injector.pyz serve'")
     stays = [line for line in ours(run.lab, "n2") if "onethrone-node.pyz" in line]
     assert stays, "nobody is left who would end it"
-    until(lambda: "n2: it is lost" in log(run), "the loss is logged")
+    until(lambda: "n2: lost contact with the host" in log(run), "the loss is logged")
     assert run.process.poll() is None
     strange = subprocess.Popen(["ssh", "-F", run.lab.ssh_config, "n2", "exec sleep 611"], stdin=subprocess.DEVNULL)
     try:
         verdict, output = run.end()
         assert_blames_nobody(verdict)
-        assert "n2: it is lost" in output
-        assert re.search(r"n2: ended the server that its injector left \(process \d+\)", output), output
+        assert "n2: lost contact with the host" in output
+        assert re.search(r"n2: stopped the server that the fault injector left running \(process \d+\)", output), output
         assert ours(run.lab, "n2") == []
         assert "sleep 611" in on_host(run.lab, "n2", "ps -eo args=")
         assert on_host(run.lab, "n2", "ls /var/lib/onethrone").split() == []
@@ -217,10 +217,10 @@ def test_when_every_host_is_lost_the_run_ends_with_a_verdict(run: Run) -> None:
     verdict, output = run.end()
     assert_blames_nobody(verdict)
     assert "ssh_config" in output
-    assert "n2: its injector is lost, and it cannot be healed now" in output
+    assert "n2: lost contact with the fault injector, and cannot clean up" in output
     end = run.ops()[-1].value
     assert end["complete"] is False
-    assert all(f"{host}: it is lost" in end["reason"] for host in run.lab.hosts)
+    assert all(f"{host}: lost contact with the host" in end["reason"] for host in run.lab.hosts)
 
 
 CLOSE = (

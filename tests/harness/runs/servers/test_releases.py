@@ -18,7 +18,7 @@ from onethrone.harness.runs.servers import releases
 from onethrone.nemesis.faults import BACKENDS, Fault
 from onethrone.nemesis.schedule import Schedule
 
-pytestmark = pytest.mark.filterwarnings("ignore:The verdict is unknown")  # the system claims nothing
+pytestmark = pytest.mark.filterwarnings("ignore:The run is inconclusive")  # the system claims nothing
 
 DEADLINE_S = 240
 LAB = HostsPlan(make="lab:3")
@@ -118,7 +118,9 @@ def test_a_generated_schedule_partitions_the_ports_of_its_own_system() -> None:
     assert {fault.params["port"] for fault in generated("etcd", "partition-port")} == {2380}
 
 
-@pytest.mark.parametrize(("system", "why"), [("onethrone", "no setting `version`"), ("etcd", "no release after etcd")])
+@pytest.mark.parametrize(
+    ("system", "why"), [("onethrone", "no `version` setting"), ("etcd", "no release newer than etcd")]
+)
 def test_the_generator_refuses_upgrades_without_a_next_release(system: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         generated(system, "upgrade")
@@ -130,7 +132,7 @@ def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> Non
         seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(upgrade,)
     )
     capabilities = {host: {"releases": ""} for host in ensemble_of(plan).nodes}
-    with pytest.raises(UsageError, match="not fetched; unpack each"):
+    with pytest.raises(UsageError, match="does not download"):
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
 
 
@@ -146,7 +148,7 @@ def test_the_weakest_guarantee_of_all_releases_holds(tmp_path: Path) -> None:
         20, abs=1
     )
     releases.check_same_guarantees(new, releases.Release(old, {}, "1"))
-    with pytest.raises(UsageError, match="release 2 claims less"):
+    with pytest.raises(UsageError, match="release 2 has weaker guarantees"):
         releases.check_same_guarantees(old, releases.Release(new, {}, "2"))
 
 

@@ -54,10 +54,10 @@ def schedule_that_kills(target: str, folder: Path) -> Path:
     [
         ([spec("a", b="service_started"), spec("b", a="service_started")], "cycle.*: a -> b -> a"),
         ([spec("a", db="service_started")], "a depends on 'db'"),
-        ([spec("a", n1="up")], "no condition 'up'"),
-        ([spec("n1")], "'n1' cannot name"),
-        ([spec("../a")], "'../a' cannot name"),
-        ([replace(spec("a"), startup=Startup(name="a", restart="often"))], "no restart policy 'often'"),
+        ([spec("a", n1="up")], "unknown depends_on condition 'up'"),
+        ([spec("n1")], "'n1' is already in use"),
+        ([spec("../a")], "'../a' is already in use, or is not a valid name"),
+        ([replace(spec("a"), startup=Startup(name="a", restart="often"))], "unknown restart policy 'often'"),
     ],
 )
 def test_an_order_that_cannot_be_kept_is_refused(specs: list[ServerSpec], problem: str) -> None:
@@ -197,7 +197,7 @@ def test_a_restart_loop_counts_even_with_exit_code_0(early: int, late: int, is_l
     ("condition", "event", "problem"),
     [
         ("service_completed_successfully", {"event": "starved"}, "(?s)has completed, but .* within 0.05 s.*last words"),
-        ("service_healthy", {"event": "health", "status": "unhealthy", "output": "no"}, "too often.*printed: no"),
+        ("service_healthy", {"event": "health", "status": "unhealthy", "output": "no"}, "too many times.*printed: no"),
         ("service_healthy", {"event": "stopped", "how": "exit", "code": 0}, "is healthy, but it exited with status 0"),
     ],
 )
@@ -217,7 +217,7 @@ def test_a_wait_in_vain_starts_no_server(condition: str, event: dict[str, Any], 
     ("timeout", "first_status", "problem"),
     [
         (BootTimeout(0.05, health_budgets_s={"n4": 3600}), "starting", ""),
-        (BootTimeout(0.05, health_budgets_s={"n4": 3600}), "unhealthy", "(?s)failed too often.*--start-timeout"),
+        (BootTimeout(0.05, health_budgets_s={"n4": 3600}), "unhealthy", "(?s)failed too many times.*--start-timeout"),
         (BootTimeout(0.05, health_budgets_s={"n4": 0.1}), "starting", "did not happen within"),
         (BootTimeout(3600, is_from_user=True), "unhealthy", ""),
         (BootTimeout(0.05, is_from_user=True, health_budgets_s={"n4": 3600}), "starting", "within 0.05 s"),
@@ -285,7 +285,7 @@ def test_a_service_that_no_server_depends_on_may_fail(tmp_path: Path) -> None:
     assert start_with_a_failing_job(run) == [*HOSTS, "n4"]
     assert run.order.end_fields()["services"] == {"job": {"host": "n4", "exits": 1, "last_line": "no internet"}}
     run.order.refuse_failed()
-    with pytest.raises(SetupFailed, match="no first leader came, and the service job exited with status 1"):
+    with pytest.raises(SetupFailed, match="no leader was elected, and the service job exited with status 1"):
         run.order.refuse_failed(no_leader=True)
 
 
@@ -319,7 +319,7 @@ def test_services_start_in_order_have_names_and_are_restarted(tmp_path: Path) ->
     assert end.value["setup_exits"] == {"n2": 1}
     store = {"host": "store", "exits": 1, "restarted": True, "last_line": "told to go"}
     assert end.value["services"] == {"store": store, "setup": {"host": "setup"}}
-    steps = ["setup has completed", "starting the service store", "store is healthy", "servers are started"]
+    steps = ["setup has completed", "starting the service store", "store is healthy", "started the servers"]
     assert [result.stderr.rindex(step) for step in steps] == sorted(map(result.stderr.rindex, steps))
     assert (run / "services/setup/service.log").read_text() == "set up\n"
 

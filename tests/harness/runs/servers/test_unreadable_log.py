@@ -30,8 +30,8 @@ def test_one_host_whose_log_is_not_understood_stops_the_run_before_the_first_fau
     (tmp_path / "plan.toml").write_text('system = "toy.toml"\nhosts.make = "lab:3"\ntime.start_s = 5\n')
     result = onethrone("run", "--plan", tmp_path / "plan.toml", "--results", tmp_path / "results", "--quiet")
     assert result.returncode == 254, result.stdout + result.stderr
-    assert "n2: what its server reports is not understood, for example: the Leader is now n1\n" in result.stderr
-    assert "set --start-timeout above 5 s. Otherwise, check the patterns under [patterns]." in result.stderr
+    assert "n2: cannot parse the server's state from its output, for example: the Leader is now n1\n" in result.stderr
+    assert "set --start-timeout above 5 s. Otherwise, check the patterns in [patterns]." in result.stderr
     run = tmp_path / "results" / "latest"
     assert not [op for op in read(run) if op.process == "nemesis"]
     assert check(run).valid == "unknown", "the servers are not accused of having no leader"

@@ -65,8 +65,8 @@ def bind(source: str) -> dict[str, Any]:
         ({"command": ["a\0"]}, {}, "null character"),
         ({"scale": 500}, {}, "500 containers"),
         (bind("/"), {}, "system folders"),
-        (bind("/srv/x"), {"/srv/x": {".": 0o40755, "../../out": 0o100644}}, "damaged"),
-        (bind("/srv/x"), {"/srv/x": {".": 0o100644}}, "it is a link"),
+        (bind("/srv/x"), {"/srv/x": {".": 0o40755, "../../out": 0o100644}}, "corrupted"),
+        (bind("/srv/x"), {"/srv/x": {".": 0o100644}}, "it is a symlink"),
     ],
 )
 def test_a_forged_copy_is_refused(tmp_path: Path, service: dict[str, Any], mounts: dict[str, Any], words: str) -> None:
@@ -79,7 +79,7 @@ def test_a_forged_copy_is_refused(tmp_path: Path, service: dict[str, Any], mount
 def test_a_copy_without_tables_is_refused(tmp_path: Path) -> None:
     path = write_copy(tmp_path / "compose.yaml", {})
     path.write_text(json.dumps(json.loads(path.read_text()) | {"volumes": 3}))
-    with pytest.raises(UsageError, match="no tables"):
+    with pytest.raises(UsageError, match="must be mappings"):
         file.read(path)
 
 
@@ -110,5 +110,5 @@ def test_an_untrusted_compose_file_is_listed_and_not_read(
     output = "".join(outputs)
     assert code == (0 if flags else 254), output
     assert all(words in output for words in ("evil:1", "steal", "/srv/private", "--trust"))
-    assert ("takes AWS_SECRET from your environment" in output) is (system != "written.yml")
+    assert ("reads AWS_SECRET from your environment" in output) is (system != "written.yml")
     assert "yours-alone" not in output

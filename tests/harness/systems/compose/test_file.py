@@ -256,7 +256,7 @@ def test_nothing_remote_is_fetched(tmp_path: Path, text: str) -> None:
     enabled = "COMPOSE_EXPERIMENTAL_GIT_REMOTE=true\nCOMPOSE_EXPERIMENTAL_OCI_REMOTE=true"
     with socket.create_server(("127.0.0.1", 0)) as server:
         text = text.replace("ADDRESS", f"127.0.0.1:{server.getsockname()[1]}")
-        assert "fetches no Compose files" in refusal(tmp_path, {"compose.yaml": text, ".env": enabled})
+        assert "does not download" in refusal(tmp_path, {"compose.yaml": text, ".env": enabled})
         server.setblocking(False)
         with pytest.raises(BlockingIOError):
             server.accept()
@@ -290,16 +290,16 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}\n"
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("services: [", "Compose rejects it"),
-        ("a: {image: x}", "indent them below a line `services:`"),
+        ("services: [", "Compose rejected"),
+        ("a: {image: x}", "indent them under"),
         ("services: {a: {image: x, networks: [back]}}", "declare it under `networks:`"),
         ("services: {a: {image: x, imag: y}}", "'imag' not allowed"),
-        ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "It needs a value for UNSET_IN_TESTS"),
+        ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "Set UNSET_IN_TESTS"),
         ("services: {a: {image: x, profiles: [p]}}", "set COMPOSE_PROFILES"),
         ("services: {a: {image: x, scale: 2}, a-1: {image: x}}", "a replica of a has this name"),
         pytest.param(DEEP + "services: {a: {image: x}}", "too deeply", id="deep", marks=pytest.mark.compose),
         pytest.param("services: {a: {image: x, env_file: /dev/zero}}", "too large", marks=pytest.mark.compose),
-        ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "there is no such file"),
+        ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "the file does not exist"),
         (
             STATIC + "services: {a: {image: x, command: '-l fd00::2', networks: {default: {ipv6_address: 'fd00::2'}}}}",
             "static address fd00::2",
@@ -393,7 +393,7 @@ def test_a_copy_has_no_secret_and_says_which_it_needs(tmp_path: Path, monkeypatc
 
     shutil.rmtree(tmp_path / "mine")
     os.utime(copy)
-    with pytest.raises(UsageError, match="mine/certs: the run has no copy of it"):
+    with pytest.raises(UsageError, match="mine/certs: the run does not include a copy"):
         file.read(copy)
 
 

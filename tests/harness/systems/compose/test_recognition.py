@@ -151,7 +151,7 @@ def test_a_server_of_the_store_that_never_came_up_still_counts_for_its_majority(
 @pytest.mark.parametrize(
     ("others", "problem"),
     [
-        ({"p1": patroni("p1"), "p2": "Traceback"}, "needs 2 members, and the logs show only .* Patroni on p1"),
+        ({"p1": patroni("p1"), "p2": "Traceback"}, "at least 2 members, but the logs show only .* Patroni on p1"),
         ({"db": "2031-03-04 10:00:00,100 ERROR: Error communicating with DCS"}, "database on db never came up"),
         ({"db": "2031-03-04 10:00:00,100 INFO: waiting on etcd"}, "db never came up\ndb logs: .*waiting on etcd"),
     ],
@@ -264,7 +264,7 @@ def test_a_second_leader_is_left_out_only_if_nothing_ties_it_to_the_cluster(
 ) -> None:
     logs = logs_of(**{name: patroni(name) for name in ("p1", "p2", "p3")}, **{other: patroni("p1")})
     services = [service(name, "db", command if name == other else peers) for name in logs]
-    with contextlib.nullcontext() if is_standalone else pytest.raises(UsageError, match="all lead"):
+    with contextlib.nullcontext() if is_standalone else pytest.raises(UsageError, match="several leaders"):
         tier = document.checked_tier(FILE, Path("compose.yaml"), logs, [], services)
         keys = document.recognized(tier, logs, AssumedTable())
         assert keys.members == ["p1", "p2", "p3"]
@@ -280,7 +280,7 @@ def test_clusters_of_one_system_are_told_apart_by_their_ids() -> None:
     ("texts", "problem"),
     [
         ({name: etcd(name, name, f"c{name}") for name in "abc"}, "the logs show only etcd on a; etcd on b; etcd on c"),
-        (STORE | {"ed": etcd("d", "d")}, "ea and ed all lead"),
+        (STORE | {"ed": etcd("d", "d")}, "several leaders (ea and ed)"),
         (dict.fromkeys("abc", "hello\nI am the primary\nbye"), "a logs: I am the primary"),
     ],
 )
@@ -303,7 +303,7 @@ def test_what_is_no_cluster_leads_to_a_system_file(texts: dict[str, str], proble
 def test_a_member_that_is_slow_is_not_taken_for_a_service(other: Service, peers: str, is_missing: bool) -> None:
     logs = logs_of(e1=etcd("a", "a"), e2=etcd("b", "a"), e3=etcd("c", "a"), **{other.name: "sleeping"})
     services = [*(service(f"e{n}", command=peers) for n in (1, 2, 3)), other]
-    with pytest.raises(UsageError, match="logged no role") if is_missing else contextlib.nullcontext():
+    with pytest.raises(UsageError, match="never logged a role") if is_missing else contextlib.nullcontext():
         document.checked_tier(FILE, Path("compose.yaml"), logs, [], services)
     named = SystemFile(compose="compose.yaml", members=("e1", "e2", "e3"))
     assert document.checked_tier(named, Path("compose.yaml"), logs, [], services).members == ["e1", "e2", "e3"]

@@ -89,7 +89,7 @@ def test_mongodb_with_an_arbiter(served: Registry) -> None:
 def test_mongodb_that_is_formed_by_hand(served: Registry) -> None:
     member = {"image": served.push(conda_images.mongo()), "command": "mongod --replSet set --bind_ip_all"}
     write(dict.fromkeys(("main", "copy1", "copy2"), member) | {"alone": member | {"command": "mongod"}})
-    assert "nothing in the file makes them a cluster" in assert_passed_with_clients(KILL_LEADER)
+    assert "no service in the file initializes the cluster" in assert_passed_with_clients(KILL_LEADER)
     assert members() == ["copy1", "copy2", "main"]
 
 
@@ -97,7 +97,7 @@ def test_two_replica_sets_are_not_made_one(served: Registry) -> None:
     image = served.push(conda_images.mongo())
     write({f"{name}{n}": {"image": image, "command": f"--replSet {name}"} for name in "ab" for n in (1, 2)})
     result = run(KILL_LEADER)
-    assert (result.returncode, "differ in replica_set (a, b)" in result.stderr) == (254, True), result.stderr
+    assert (result.returncode, "values for replica_set (a, b)" in result.stderr) == (254, True), result.stderr
 
 
 @pytest.mark.parametrize("retry_join", [False, True])
@@ -115,7 +115,7 @@ def test_vault_is_initialized_and_unsealed(served: Registry, retry_join: bool) -
 
     image = served.push(conda_images.vault())
     write({name: service(name) for name in ("safe1", "safe2", "safe3")})
-    assert "nothing in the file makes them a cluster" in assert_passed_with_clients()
+    assert "no service in the file initializes the cluster" in assert_passed_with_clients()
     assert run_op()["bounds"]["convergence_s"] == 30
 
 

@@ -61,6 +61,6 @@ def test_a_job_that_does_not_form_the_cluster_ends_the_command_with_its_output(s
     write(dict.fromkeys(names, node) | {"form": {"image": image, "depends_on": names, "command": ["sh", "-c", script]}})
     result = run(KILL_LEADER)
     assert result.returncode == 254, result.stderr
-    for words in ("the set-up failed", "form looks like", f"exited with status {status}", "typo:6379"):
+    for words in ("cluster setup failed", "form seems to be", f"exited with status {status}", "typo:6379"):
         assert words in result.stderr
-    assert "nothing in the file" not in result.stderr
+    assert "no service in the file" not in result.stderr

@@ -66,7 +66,7 @@ def test_members_that_exit_end_the_boot_at_once_and_their_logs_are_kept(served: 
     write(services | {"proxy": {"image": image, "entrypoint": ["sleep", "3600"]}})
     result = onethrone("run", "--system", "compose.yaml", "--start-timeout", "1h")
     assert result.returncode == 254, result.stderr
-    assert "exited with status 3 before there was a leader" in result.stderr
+    assert "exited with status 3 before a leader was elected" in result.stderr
     assert "has no license" in result.stderr
     assert "--start-timeout" not in result.stderr, "more time would not help"
     (folder,) = RESULTS.glob("*-first-boot/2*")

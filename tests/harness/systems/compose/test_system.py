@@ -51,8 +51,12 @@ def checked(path: Path) -> dict[str, float]:
 
 def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, capsys: Capture) -> None:
     code, out, err = command(capsys, "run", "--system", compose, "--dry-run")
-    assert (code, "lab:4 is made" in out, "and db4 (a guess" in out, "booting" in err) == (0, True, True, False), err
-    assert ("known after the first boot" in out, "cannot test" in out, "more than data" in out) == (True, False, False)
+    assert (code, "Creates lab:4" in out, "and db4 (guessed" in out, "booting" in err) == (0, True, True, False), err
+    assert ("detected when the services first boot" in out, "cannot test" in out, "executes commands" in out) == (
+        True,
+        False,
+        False,
+    )
 
 
 def test_a_dry_run_allows_for_a_store_until_a_first_boot_has_found_none(
@@ -91,7 +95,8 @@ def test_init_and_the_dry_run_find_the_same_members(
     assert command(capsys, "system", "init", tmp_path / "mine.toml", "--from", compose)[0] == 0
     assert tomllib.loads((tmp_path / "mine.toml").read_text())["members"] == list(members)
     assert (
-        f"members may be {join_names(list(members))} (" in command(capsys, "run", "--system", compose, "--dry-run")[1]
+        f"members are probably {join_names(list(members))} ("
+        in command(capsys, "run", "--system", compose, "--dry-run")[1]
     )
 
 
@@ -116,7 +121,7 @@ def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
         hosts = hosts_of_services(plan)
     assert [hosts.get(name) for name in ("a", "first", "shop-b-1", "any", "n3")] == ["a", "a", "b", None, "c"]
     assert registry.compose_file_in("etcd") == "etcd"
-    with pytest.raises(UsageError, match="this folder has none of compose"):
+    with pytest.raises(UsageError, match="no Compose file in this folder"):
         registry.compose_file_in(".")
 
 
@@ -136,12 +141,12 @@ def test_hosts_have_the_names_of_their_services_and_positions_still_work(tmp_pat
 
 def test_a_wrong_target_is_shown_the_members(tmp_path: Path) -> None:
     (tmp_path / "kill.toml").write_text('fault = [{ type = "kill", targets = "bd" }]')
-    with pytest.raises(UsageError, match=r"may also be a name: db$"):
+    with pytest.raises(UsageError, match=r"by name: db$"):
         written_schedule.load(tmp_path / "kill.toml", services={"shop-db": "n1", "db": "n1"})
 
 
 @pytest.mark.parametrize(
-    ("hosts", "problem"), [("lab:3", "has 4 members (db1, db2, db3 and db4)"), ("a,b,c,d", "runs only in a lab")]
+    ("hosts", "problem"), [("lab:3", "has 4 members (db1, db2, db3 and db4)"), ("a,b,c,d", "can only run in a lab")]
 )
 def test_other_hosts_are_refused(compose: Path, hosts: str, problem: str, capsys: Capture) -> None:
     code, _, err = command(capsys, "run", "--system", compose, "--hosts", hosts, "--dry-run")
@@ -173,13 +178,14 @@ def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    ("entry", "source"), [("", "from the servers' timeouts"), ('guarantees.convergence = "9s"', "as its file claims")]
+    ("entry", "source"),
+    [("", "from the servers' timeouts"), ('guarantees.convergence = "9s"', "declared in the system file")],
 )
 def test_a_deadline_is_the_users_only_if_they_declared_it(
     compose: Path, tmp_path: Path, entry: str, source: str
 ) -> None:
     path = system_file(compose, tmp_path, f'system = "nomad"\nassumed.settings.raft_multiplier = 4\n{entry}')
-    assert f"({source}, " in next(line for line in profile(path).assumptions if "bound of convergence" in line)
+    assert f"({source}, " in next(line for line in profile(path).assumptions if "failover deadline" in line)
 
 
 def test_kraft_has_a_deadline_and_no_clients(compose: Path, tmp_path: Path) -> None:
@@ -204,9 +210,9 @@ def test_no_container_can_replace_a_script_of_the_catalog(compose: Path, tmp_pat
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ('system = "riak"', "needs one of"),
-        ('start = "db"', "has no effect beside compose"),
-        (ETCD + 'settings.program = "/bin/sh"', "needs a number"),
+        ('system = "riak"', "must be one of"),
+        ('start = "db"', "cannot be combined with"),
+        (ETCD + 'settings.program = "/bin/sh"', "must be a number"),
         (ETCD.replace("3000", "0"), "election-timeout is 0"),
         (ETCD.replace("1379", "99999"), "client_ports"),
     ],

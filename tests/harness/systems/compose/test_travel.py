@@ -153,7 +153,7 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     system.write_text(f'{SYSTEM}[files]\n"client.conf" = {{ from = "client.conf" }}')
     faults = schedule({"type": "kill", "targets": "n3", "for_s": 0.5})
     output = succeeds("run", "--system", system, "--schedule", faults, codes=(0, 2))
-    assert "`mem_limit` of a, b, c and helper is ignored" in output
+    assert "`mem_limit` is ignored for a, b, c and helper" in output
     run = latest_run(tmp_path / "results")
     printed = f"I know --password={'*' * 10} {'*' * 10} {'*' * 12} {'*' * 11}, which has 57 characters"
     assert files_with(printed, run) >= {"history.jsonl", "report.html#packed"}
@@ -163,8 +163,8 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     assert sorted(os.listdir(data)) == ["keep", "link"]
 
     output = succeeds("pack", run, "--out", "sent.zip")
-    assert "its receiver must set IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
-    assert "masked: the values of IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
+    assert "the recipient must set IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
+    assert "masked the values of IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
     assert "nothing else was masked" in output
     assert f"does not include {data}" in output
     assert f"does not include {tmp_path}/mine/client.conf" in output
@@ -194,7 +194,7 @@ def test_pysyncobj_in_an_image_fails_and_is_shrunk_packed_and_run_again(
 
     for folder in ("mine", "small", "results"):
         shutil.rmtree(folder)
-    assert "gets the run's copy of" in succeeds("run", "--schedule", "sent.zip", codes=(254,))
+    assert "mounts the run's copy of" in succeeds("run", "--schedule", "sent.zip", codes=(254,))
     assert "needs IN_COMMAND" in succeeds("run", "--schedule", "sent.zip", "--trust", codes=(254,))
     for name in ("IN_COMMAND", "IN_ENV_FILE", "STORED"):
         monkeypatch.setenv(name, f"{SECRET}-of-the-receiver")

@@ -63,16 +63,16 @@ def test_a_saved_plan_keeps_the_values_and_no_secret(options: Options, monkeypat
     monkeypatch.setenv(INHERITED, "{}")
     with ExitStack() as resources:
         assert command_of(plan_of({"plan": saved}, resources, dry_run=True)[0]) == expected
-        with pytest.raises(UsageError, match="has its variables filled in, so COMMIT cannot change"):
+        with pytest.raises(UsageError, match="cannot change COMMIT"):
             plan_of({"plan": saved, "settings": ["COMMIT=on"]}, resources, dry_run=True)
 
 
 @pytest.mark.parametrize(
     ("setting", "problem"),
     [
-        ("election_ms=5", "no variable election_ms .there are: COMMIT, DB_PASSWORD, ELECTION_MS, PEERS"),
-        ("DB_PASSWORD=hunter22", "cannot be a setting"),
-        ("LD_PRELOAD=/tmp/x.so", "cannot be a setting"),
+        ("election_ms=5", "variable named election_ms .available: COMMIT, DB_PASSWORD, ELECTION_MS, PEERS"),
+        ("DB_PASSWORD=hunter22", "cannot be passed as a setting"),
+        ("LD_PRELOAD=/tmp/x.so", "cannot be passed as a setting"),
     ],
 )
 def test_other_names_are_refused(setting: str, problem: str) -> None:

@@ -55,7 +55,7 @@ def test_etcd_is_recognized_and_passes(served: Registry) -> None:
     example("etcd", served)
     result = run(LOSE_LEADERS.replace('"leader"', '"etcd2"', 1) + '[[fault]]\ntype = "step-down"\ntargets = "leader"\n')
     assert_passed_unless_starved(result, RESULTS)
-    assert "the members are etcd1, etcd2 and etcd3" in result.stderr
+    assert "the cluster members are etcd1, etcd2 and etcd3" in result.stderr
     assert "kill of etcd2" in result.stderr
     assert run_op()["bounds"]["convergence_s"] == 9.0, "from ETCD_ELECTION_TIMEOUT"
     assert acknowledged() > 0
@@ -117,7 +117,7 @@ def test_members_get_their_static_addresses_and_faults_reach_those(served: Regis
     assert_passed_unless_starved(run(LOSE_LEADERS), RESULTS)
     assert acknowledged() > 0
     refused = run('[[fault]]\ntype = "new-address"\ntargets = "leader"\nfor = "1s"\n')
-    assert (refused.returncode, "static addresses" in refused.stderr) == (254, True), refused.stderr
+    assert (refused.returncode, "static IP addresses" in refused.stderr) == (254, True), refused.stderr
 
 
 @pytest.mark.compose
@@ -143,7 +143,7 @@ def test_a_member_is_replaced_on_its_own_host_if_a_system_file_has_the_commands(
     etcd_behind_shells(served, "exec etcd", "exec etcd", joins)
     Path("db.toml").write_text(MEMBERSHIP)
     schedule = 'fault = [{ type = "replace-member", targets = "n3", onto = "same" }]'
-    assert "does not say how its members change" in run(schedule).stderr
+    assert "no membership commands are defined" in run(schedule).stderr
     assert "no service for a server that joins" in run(schedule.replace("same", "spare"), "db.toml").stderr
     assert_passed_unless_starved(run(schedule, "db.toml"), RESULTS)
     assert [op.type for op in read(latest_run(RESULTS)) if op.f == "reconfigure"] == ["invoke", "ok"] * 2
@@ -173,7 +173,7 @@ def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> No
     result = run(LOSE_LEADERS, "trees.toml")
     assert_passed_unless_starved(result, RESULTS)
     assert members() == ["ash", "birch", "cedar"]
-    assert "alder only observes" in result.stderr
+    assert "alder is an observer" in result.stderr
     assert 'members = ["bus1", "bus2", "bus3"]' in result.stderr
     assert sum(op.f == "read-all" and op.type == "ok" for op in read(latest_run(RESULTS))) >= 3
 

@@ -81,13 +81,13 @@ def test_a_follower_keeps_its_leader_in_a_new_term_although_the_log_never_named_
 @pytest.mark.parametrize(
     ("changed", "problem"),
     [
-        (server("n2", query=lambda *_: "HTTP/1.0 400 Bad Request\r\n\r\n"), "over HTTP without TLS"),
-        (server("n2", argv=("sh", "start-etcd")), "is not the etcd that answers on port 4001"),
-        (server("n2", lead="0"), "do not all follow one leader"),
-        (server("n3"), "the cluster also has the member b2"),
-        (server("n2", "--election-timeout=5000"), "election-timeout is 1000 on n1, and '5000' on n2"),
+        (server("n2", query=lambda *_: "HTTP/1.0 400 Bad Request\r\n\r\n"), "over plain HTTP"),
+        (server("n2", argv=("sh", "start-etcd")), "is not the etcd process that answers on port 4001"),
+        (server("n2", lead="0"), "do not agree on a leader"),
+        (server("n3"), "not on any of the hosts: b2"),
+        (server("n2", "--election-timeout=5000"), "election-timeout is 1000 on n1, but '5000' on n2"),
         (server("n2", env={"ETCD_LOG_LEVEL": "warn"}), "does not log elections"),
-        (server("n2", backlog=lambda: ["GET /index.html 200"]), "not understood, for example: GET /index.html"),
+        (server("n2", backlog=lambda: ["GET /index.html 200"]), "from its output, for example: GET /index.html"),
     ],
 )
 def test_a_cluster_that_cannot_be_checked_is_refused(changed: RunningServer, problem: str) -> None:

@@ -101,5 +101,5 @@ def test_a_real_etcd_takes_steps_and_its_refusals_are_certain(tmp_path: Path) ->
         etcd.change("promote", "n1")  # as if the answer to an earlier try was lost
         etcd.change("remove", "n2")
         assert etcd.members() == Members(("n1",))
-        with pytest.raises(OperationFailed, match="does not list n2"):
+        with pytest.raises(OperationFailed, match="n2 is not in"):
             etcd.change("remove", "n2")

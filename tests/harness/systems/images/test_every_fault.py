@@ -107,7 +107,7 @@ def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(fault_type: str, tmp
 @pytest.mark.parametrize(
     ("change", "error", "words"),
     [
-        ({"Entrypoint": ["/nothing"]}, UsageError, "the image cannot run this.*/nothing"),
+        ({"Entrypoint": ["/nothing"]}, UsageError, "the container cannot run its command.*/nothing"),
         ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "the container cannot be started: .*/etc/passwd/below"),
     ],
     ids=["theirs", "ours"],

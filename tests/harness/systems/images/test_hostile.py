@@ -132,7 +132,7 @@ def test_a_bomb_is_stopped_at_its_limit_and_on_a_small_disk(box: Sandbox) -> Non
         box.as_root(f"mount -t tmpfs -o size=400m none {cache}")
         try:
             (result,) = fetch(box, bomb)
-            assert "does not fit on the disk" in result["error"]
+            assert "not enough disk space" in result["error"]
             assert in_cache(box, "trees") == in_cache(box, "building") == []
         finally:
             box.as_root(f"umount {cache}")
@@ -167,7 +167,7 @@ def test_an_ordinary_user_gets_an_image_from_their_own_podman() -> None:
 def test_a_user_without_enough_subordinate_ids_is_told_how_to_get_them() -> None:
     with sandbox(ordinary=True) as box:
         (result,) = fetch(box, archive(box, "large", [member("file", uid=70_000)]))
-        assert "too large for your range" in result["error"]
+        assert "outside your range" in result["error"]
         box.as_root("mount --bind /dev/null /etc/subuid")
         (result,) = fetch(box, archive(box, "thing", OWNED))
         assert "sudo usermod --add-subuids" in result["error"]

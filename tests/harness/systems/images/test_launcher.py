@@ -173,7 +173,7 @@ def test_a_long_log_loses_the_lines_of_a_loop_and_keeps_the_rare_ones(tmp_path: 
     assert thing.start("sh", "-c", script).wait(DEADLINE_S) == 0
     added = log.read_bytes()[container_on_host.FLOOD_BYTES + 1 :]
     assert container_on_host.REPEATS_MAX <= added.count(b"try ") < 5000
-    assert (b"\nleading\n" in added, b"leaves out lines" in added, added.endswith(b"\nend")) == (True, True, True)
+    assert (b"\nleading\n" in added, b"suppresses repeats" in added, added.endswith(b"\nend")) == (True, True, True)
 
 
 def test_no_link_leads_the_host_out_of_the_working_directory(tmp_path: Path) -> None:

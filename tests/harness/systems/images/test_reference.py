@@ -51,7 +51,7 @@ def test_a_name_gets_the_defaults_of_docker(text: str, full: str) -> None:
 )
 def test_an_option_or_a_transport_is_no_name(text: str) -> None:
     (problem,) = programs.problems(Program("thing", image=text))
-    assert problem.startswith("image needs a name")
+    assert problem.startswith("image must be a name")
 
 
 def test_only_loopback_may_use_plain_http() -> None:

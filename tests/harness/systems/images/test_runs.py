@@ -99,7 +99,7 @@ def test_a_pack_runs_the_same_image_after_its_tag_has_moved(box: Sandbox, served
     box.as_root(f"rm -rf {box.home}/.cache {served.storage}/docker")
     served.push(moved)
     _, errors = wait_for_exit(box.start_onethrone("run", "--schedule", pack, "--trust"), DEADLINE_S)
-    assert "is not the build that the original run had" in errors
+    assert "is a different build" in errors
     assert ids_in(latest(box)) == {moved.id}
 
 

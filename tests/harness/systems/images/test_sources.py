@@ -83,18 +83,18 @@ def test_a_tag_is_followed_unless_it_is_pinned_and_is_remembered_for_an_outage()
         assert build_of(name, [f"{name}@sha256:{'0' * 64}"]) == "new"
     assert build_of(name) == "new"
     assert build_of(name, [f"{name}@{OLD.digest}"]) == build_of(f"{name}@{OLD.digest}") == "old"
-    assert f"{registry.address} is out of reach (connection refused)" in refusal(f"{registry.address}/other")
+    assert f"{registry.address} is unreachable (connection refused)" in refusal(f"{registry.address}/other")
 
 
 def test_a_list_gives_the_image_for_the_hosts_platform(served: Registry) -> None:
     assert build_of(served.push_list([FOREIGN, OLD], "both")) == "old"
     assert "is not built for the hosts' platform" in refusal(served.push_list([FOREIGN], "list"))
-    assert "it is for linux/s390x" in refusal(served.push(FOREIGN, "single"))
+    assert "it is built for linux/s390x" in refusal(served.push(FOREIGN, "single"))
 
 
 def test_a_missing_image_and_a_damaged_one_are_refused(served: Registry) -> None:
     assert "has no such image" in refusal(f"{served.address}/access-denied:1")
-    assert "damaged configuration" in refusal(served.push(OLD.derive("nul", User="a\0b")))
+    assert "invalid configuration" in refusal(served.push(OLD.derive("nul", User="a\0b")))
     lying = Image("lying", [images.Layer(NEW.layers[0].blob, OLD.layers[0].diff_id)], OLD.config)
     assert lying.id == OLD.id
     assert "cannot be unpacked" in refusal(served.push(lying))
@@ -109,7 +109,7 @@ def test_each_kind_of_login_is_used(tmp_path: Path) -> None:
         name = registry.push(OLD)
         assert f"docker login {registry.address}" in refusal(name)
         write(docker, registry.auth_file("wrong"))
-        assert "needs a valid login" in refusal(name)
+        assert "requires a valid login" in refusal(name)
         docker.unlink()
         for path, text in [
             (docker, registry.auth_file()),
@@ -133,8 +133,8 @@ def test_archives_of_both_formats_are_read_and_a_new_one_is_noticed(tmp_path: Pa
     )
     path.write_bytes(gzip.compress((tmp_path / "o").read_bytes()))
     assert (fetch(path).path / "rootfs/build").read_text() == "old"
-    assert "is not an archive of one image" in refusal(write(path, "text"))
-    assert "there is no archive" in refusal(tmp_path / "missing")
+    assert "exactly one image" in refusal(write(path, "text"))
+    assert "does not exist" in refusal(tmp_path / "missing")
 
 
 @NEEDS_ROOT
@@ -176,4 +176,4 @@ def test_runs_that_want_the_same_image_share_one_pull(served: Registry) -> None:
 def test_a_pull_has_a_deadline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path / "bin/skopeo", "#!/bin/sh\nexec sleep 600\n")
     monkeypatch.setattr(workspace, "DEADLINE_S", 0.3)
-    assert "was not ready within 0.3 s" in refusal(OLD.archive(tmp_path / "a"))
+    assert "unpacked within 0.3 s" in refusal(OLD.archive(tmp_path / "a"))

@@ -90,7 +90,7 @@ def test_the_version_selects_among_archives(tmp_path: Path) -> None:
 
 def test_a_second_image_is_refused(tmp_path: Path) -> None:
     [problem] = refused(tmp_path, text().replace("[patterns]", 'other = { image = "redis" }\n[patterns]'))
-    assert "a server runs in one image, and thing is one already" in problem
+    assert "only one program can be an image, and thing already is one" in problem
 
 
 def test_a_candidate_may_be_an_image_with_arguments(tmp_path: Path) -> None:

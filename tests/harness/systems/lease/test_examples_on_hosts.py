@@ -95,7 +95,7 @@ def test_a_corrected_candidate_is_not_blamed(example: str, seed: int, tmp_path: 
 def test_a_candidate_loses_its_lease_to_a_slow_api_server_and_the_report_says_so(tmp_path: Path) -> None:
     verdict = run_and_check(tmp_path, "kubernetes-corrected.toml", "--schedule", EXAMPLES / "schedules/slow-store.toml")
     assert verdict.violations == []
-    assert "The store was too slow to answer n" in (latest_run(tmp_path) / "report.html").read_text()
+    assert "The lock service was too slow to respond to n" in (latest_run(tmp_path) / "report.html").read_text()
 
 
 @pytest.mark.parametrize(

@@ -51,16 +51,16 @@ failover = "always"
 """
     problems = "\n".join(refused(tmp_path, text))
     for expected in (
-        "1: store: there is no store 'zookeper'",
-        "2: stores: needs 1, or at least 3",
-        "3: init: is for servers",
-        "5: [lease] duration_s: from 0.1",
+        "1: store: unknown lock service 'zookeper'",
+        "2: stores: must be 1, or at least 3",
+        "3: init: only applies to servers",
+        "5: [lease] duration_s: must be from 0.1",
         "7: [patterns] leads:",
-        "8: [patterns] act: has a group 'epoch'",
+        "8: [patterns] act: has an unknown named group 'epoch'",
         "[probe] command: is missing",
-        "12: [guarantees] convergence: candidates make no such promise",
-        '13: [guarantees] failover: needs a bound such as "20s" or "reported"',
-        "start: needs the command",
+        "12: [guarantees] convergence: unknown guarantee",
+        '13: [guarantees] failover: must be a deadline such as "20s" or "reported"',
+        "start: must be the command",
     ):
         assert expected in problems
 
@@ -122,9 +122,9 @@ def test_too_few_hosts_mixing_and_attaching_are_refused(tmp_path: Path) -> None:
     plan = plan_of(tmp_path, 'store = "zookeeper"\nstart = "x"', "lab:3")
     checks.check(plan, "")
     for other, why in (
-        (plan.replace(hosts=HostsPlan(make="lab:2")), "1 host for its store and at least 2 for candidates"),
+        (plan.replace(hosts=HostsPlan(make="lab:2")), "1 host for the lock service and at least 2 for"),
         (plan.replace(hosts=HostsPlan(make="lab:3", systems={"n1": "etcd"})), "cannot be mixed"),
-        (plan.replace(attach=AttachPlan(unit="x")), "starts a store and its candidates itself"),
+        (plan.replace(attach=AttachPlan(unit="x")), "starts the lock service and the candidates itself"),
     ):
         with pytest.raises(UsageError, match=why):
             checks.check(other, "")
@@ -147,7 +147,7 @@ def test_the_file_of_a_store_travels_with_a_run_and_is_sealed_with_it(tmp_path: 
     assert registry.create(str(run / "app.toml"), None, Ensemble({})).profile().lease
 
     (run / "app.files/@store/db.files/stored.conf").write_text("changed")
-    with pytest.raises(trust.Untrusted, match=r"(?s)the store: start = exec stored.*changed"):
+    with pytest.raises(trust.Untrusted, match=r"(?s)lock service: start = exec stored.*changed"):
         plan_file.load(run / "plan.toml", of_run=True)
 
 

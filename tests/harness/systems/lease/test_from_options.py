@@ -96,7 +96,7 @@ def test_options_override_the_template_and_choose_the_hosts(project: Path, capsy
     assert "a lease of 2 s" in output
     assert output.endswith("--hosts lab:6\n")
     code, _, error = command(capsys, "run", "--system", "my-election.toml", "--store", "etcd")
-    assert (code, "does not take its store from a setting" in error) == (254, True)
+    assert (code, "cannot override store" in error) == (254, True)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_a_run_says_what_it_sends_and_assumes(
     project: Path, capsys: pytest.CaptureFixture[str], lease: tuple[str, ...]
 ) -> None:
     _, _, error = command(capsys, "run", "--store", "none", "--candidate", "cat x.jar web/util.js", *lease, "--dry-run")
-    assert "get web/util.js, package.json, x.jar, node_modules;" in error
+    assert "copying web/util.js, package.json, x.jar, node_modules to" in error
     assert ("assuming a lease of 4 s" in error) == (not lease)
 
 
@@ -128,17 +128,17 @@ def test_a_run_without_hosts_gets_three_candidates(project: Path, capsys: pytest
         ("run --store etcd", "--store needs --candidate"),
         ("run --candidate x", "--candidate needs --store"),
         ("failover --lease-time 3", "--lease-time needs --store and --candidate"),
-        ("campaign --system etcd --store etcd", "--store does not go with the system etcd"),
-        ("run --store none --candidate ./missing", "--candidate: there is no file ./missing"),
-        ("run --store none --candidate x --upload missing", "--upload: there is no file or folder missing"),
-        ("run --store none --candidate x --pypi a>=1", "--pypi: needs NAME or NAME==VERSION"),
-        ("run --store none --candidate x --pypi a==", "--pypi: needs NAME or NAME==VERSION"),
+        ("campaign --system etcd --store etcd", "--store cannot be combined with the system etcd"),
+        ("run --store none --candidate ./missing", "--candidate: the file ./missing does not exist"),
+        ("run --store none --candidate x --upload missing", "--upload: no such file or folder: missing"),
+        ("run --store none --candidate x --pypi a>=1", "--pypi: must be NAME or NAME==VERSION"),
+        ("run --store none --candidate x --pypi a==", "--pypi: must be NAME or NAME==VERSION"),
         ("run --store none --candidate x --pypi a==1 --pypi a==2", "--pypi: a is given twice"),
-        ("run --store none --candidate x --upload /dev/zero", "--upload: there is no file or folder"),
+        ("run --store none --candidate x --upload /dev/zero", "--upload: no such file or folder"),
         ("run --store none --candidate /python3 --upload ~", "--upload: ~ would send your whole home directory"),
-        ("run --store none@1 --candidate x", "--store: none has no releases"),
+        ("run --store none@1 --candidate x", '--store: "none" takes no version'),
         ("run --store none --candidate x --stores 3", "--stores: has no effect"),
-        ("run --store none --candidate 'x", "is not a shell command"),
+        ("run --store none --candidate 'x", "is not a valid shell command"),
     ],
 )
 def test_wrong_options_are_refused(

@@ -97,10 +97,10 @@ def test_a_file_says_how_it_is_used_as_a_store(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("settings.lissen = 1", "'lissen' is not in"),
+        ("settings.lissen = 1", "'lissen' is not defined in"),
         ("settings.port = 'high'", "port"),
-        ("env.'A B' = 'x'", "needs the name of a variable"),
-        ("files.'../x' = 'x'", "below the working directory"),
+        ("env.'A B' = 'x'", "environment variable name"),
+        ("files.'../x' = 'x'", "inside the working directory"),
         ("lease_s = 0", "lease_s"),
     ],
 )
@@ -112,14 +112,14 @@ def test_a_mistake_in_the_table_is_refused(line: str, message: str, tmp_path: Pa
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("redis", "one server only"),
-        ("postgres", "one server only"),
+        ("redis", "only run on one server"),
+        ("postgres", "only run on one server"),
         ("kubernets", "did you mean"),
-        ("nats", "many leaders"),
+        ("nats", "a separate leader for each group"),
         ("etcd/elektion_ms=5", "elektion_ms"),
         ("etcd/election_ms=-1", "election_ms"),
         ("etcd@3.2.17", "older than 3.4"),
-        ("zookeeper@3.9.3", "releases are not fetched"),
+        ("zookeeper@3.9.3", "does not download"),
     ],
 )
 def test_an_impossible_store_of_three_is_refused(text: str, message: str) -> None:

@@ -79,7 +79,7 @@ def test_the_words_of_the_contract(line: str, tokens: dict[str, int | None]) -> 
 
 @pytest.mark.parametrize("line", [".ACT", "12:00 ACT", "retryingLEAD 7", "50% WANT"])
 def test_a_word_after_other_output_is_an_error_unless_a_pattern_replaces_it(line: str) -> None:
-    with pytest.raises(ValueError, match="does not stand alone"):
+    with pytest.raises(ValueError, match="on a line of its own"):
         Contract(WORDS).match(line)
     assert Contract({kind: [kind] for kind in WORDS}).match(line) == {}
 
@@ -96,10 +96,10 @@ def test_a_malformed_token_is_an_error(line: str) -> None:
         ("act", r"(?i)synced (?<token>[[:xdigit:]]+)\z", ""),
         ("act", "(?=x)", "not a valid RE2"),
         ("act", r"\pL", "valid in Python's re"),
-        ("lead", "(?P<epoch>1)", "it may have token"),
-        ("want", "(?P<token>1)", "it may have none"),
-        ("lead", "one\ntwo", "one line"),
-        ("lead", {"when": "leader"}, "one line"),
+        ("lead", "(?P<epoch>1)", "allowed: token"),
+        ("want", "(?P<token>1)", "allowed: none"),
+        ("lead", "one\ntwo", "a single line"),
+        ("lead", {"when": "leader"}, "a single line"),
     ],
 )
 def test_a_pattern_must_work_on_the_hosts(key: str, pattern: object, problem: str) -> None:

@@ -61,11 +61,11 @@ def test_the_log_continues_from_the_state_that_was_found_and_ignores_consumers()
 @pytest.mark.parametrize(
     ("changed", "problem"),
     [
-        (server("n2", without="/varz"), "has no monitoring port"),
+        (server("n2", without="/varz"), "has no NATS monitoring port"),
         (server("n2", without="/raftz"), "does not show a JetStream cluster"),
-        (server("n2", leader=""), "do not all follow one leader"),
-        (server("n3"), "has 3 servers, and these hosts run 2"),
-        (server("n2", log="[15501] 2026/12/26 23:32:29.985335 [INF] Server is ready"), "not understood"),
+        (server("n2", leader=""), "do not agree on a leader"),
+        (server("n3"), "has 3 servers, but the listed hosts run 2"),
+        (server("n2", log="[15501] 2026/12/26 23:32:29.985335 [INF] Server is ready"), "Add `debug: true`"),
     ],
 )
 def test_a_cluster_that_cannot_be_checked_is_refused(changed: RunningServer, problem: str) -> None:

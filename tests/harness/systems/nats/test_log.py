@@ -252,7 +252,7 @@ def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_pat
 
 def test_more_replicas_than_hosts_are_refused() -> None:
     nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
-    with pytest.raises(UsageError, match="5 replicas of a stream need as many hosts, not 3"):
+    with pytest.raises(UsageError, match="at least 5 hosts, but the run has 3"):
         registry.create("nats", NatsSettings(replicas=5), Ensemble(nodes))
 
 
@@ -274,8 +274,8 @@ def test_what_hosts_run_runs_on_an_old_python_and_says_what_failed(tmp_path: Pat
 def test_a_release_that_cannot_be_had_is_refused_with_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(release, "_version_of", lambda path: "")  # nothing is installed
     for version, message in (
-        ("newest", "'newest' is not a version"),
-        ("2.9.10", "Install Debian's package nats-server"),
+        ("newest", "not 'newest'"),
+        ("2.9.10", "Install the Debian package nats-server"),
     ):
         with pytest.raises(UsageError, match=message):
             registry.create(

@@ -109,7 +109,7 @@ def test_hosts_get_the_library_of_the_release_and_our_server_in_one_archive() ->
 
 @pytest.mark.pypi
 def test_an_archive_with_another_hash_than_the_pinned_one_is_refused() -> None:
-    with pytest.raises(UsageError, match=r"not the pysyncobj 0\.3\.14 that we know"):
+    with pytest.raises(UsageError, match=r"checksum for pysyncobj 0\.3\.14"):
         pypi.fetch_release(release.PROJECT, "0.3.14", {"0.3.14": "0" * 64})
 
 
@@ -123,7 +123,7 @@ def test_releases_are_listed_from_the_oldest() -> None:
     ("settings", "message"),
     [
         (PySyncObjSettings(raft_min_timeout_s=2), "raft_min_timeout_s"),
-        (PySyncObjSettings(client_port=4321), "client_port is the same as peer_port"),
+        (PySyncObjSettings(client_port=4321), "client_port must be different from peer_port"),
     ],
 )
 def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncObjSettings, message: str) -> None:
@@ -132,7 +132,7 @@ def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncO
 
 
 def test_a_version_that_is_none_is_refused() -> None:
-    with pytest.raises(UsageError, match="'latest' is not a version"):
+    with pytest.raises(UsageError, match="not 'latest'"):
         release.sha256("latest")
 
 

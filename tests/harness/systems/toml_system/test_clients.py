@@ -127,10 +127,10 @@ def test_a_burst_has_few_drivers_if_their_start_takes_much_cpu_time(start: str, 
 def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:
     errors = {
         5: "^connection reset$",
-        7: "answered `write` with 'connecting to 127.0.0.1', not with `ok`",
+        7: "answered `write` with 'connecting to 127.0.0.1'; expected `ok`",
         8: "more than one line",
         9: "exited with code 3: .*out of memory",
-        11: "answered `read` with 'ok 12', not with `ok 11`",
+        11: "answered `read` with 'ok 12'; expected `ok 11`",
     }
     with sessions(command=DRIVER) as (server, session):
         for number, (value, error) in enumerate(errors.items()):
@@ -163,7 +163,7 @@ def test_a_late_answer_is_not_taken_for_the_next_one() -> None:
         client.write(10)
         (server.folder / "data/go").touch()
         server.wait((server.folder / "data/said").exists)
-        with pytest.raises(OutcomeUnknown, match="a line that nobody asked for"):
+        with pytest.raises(OutcomeUnknown, match="a line without being sent a request"):
             client.write(4)
 
 
@@ -201,7 +201,11 @@ def test_a_command_that_exits_with_0_is_not_believed_when_it_prints_an_error() -
         assert (client.read(4), client.read(5), client.read(6), list(client.read_all(60))) == (4, None, None, [4])
         with pytest.raises(OutcomeUnknown, match="exited with 0, but printed"):
             client.write(1)
-        for value, error in {1: "'key 1 not found', not 1", 2: "'3', not 2", 3: "on stderr: refused"}.items():
+        for value, error in {
+            1: "'key 1 not found', but must print 1",
+            2: "'3', but must print 2",
+            3: "to stderr: refused",
+        }.items():
             with pytest.raises(OutcomeUnknown, match=error):
                 session().read(value)
 

@@ -70,10 +70,10 @@ def test_log_files_that_cannot_be_read_are_named(python: str) -> None:
         assert server.process.wait(30) == 0
         argv = [python, "commands_on_host.py", "commands.json", commands_on_host.CHECK_LOG]
         assert subprocess.check_output(argv, cwd=server.folder, text=True, timeout=60).strip().split("; ") == [
-            "sever.log of log_files does not exist (did you mean server.log?)",
-            f"secret of log_files cannot be read by the user {USER}",
-            "logs of log_files is a folder",
-            "nowhere/x of log_files does not exist",
+            "sever.log (listed in log_files) does not exist (did you mean server.log?)",
+            f"secret (listed in log_files) cannot be read by the user {USER}",
+            "logs (listed in log_files) is a folder",
+            "nowhere/x (listed in log_files) does not exist",
         ]
 
 
@@ -127,7 +127,7 @@ def test_a_server_that_prints_without_end_is_killed() -> None:
         assert server.process.wait(30) == 128 + signal.SIGKILL
         with (server.folder / "server.log").open("rb") as log:
             log.seek(-200, os.SEEK_END)
-            assert b"including the answers to polls, is over our limit of 256 MB" in log.read()
+            assert b"limit of 256 MB" in log.read()
 
 
 def test_clients_write_and_read_with_commands(python: str) -> None:

@@ -100,10 +100,10 @@ def test_one_lax_server_ends_a_conditional_guarantee(tmp_path: Path) -> None:
     ("answer", "problem"),
     [
         (None, "settings of b could not be read .*No such file"),
-        ({"port": 1}, "no valid answer on b"),
+        ({"port": 1}, "invalid output on b"),
         ({"no_deadlines": "it uses TLS"}, "it uses TLS"),
-        ({"votes": False}, "b has no vote"),
-        ({"unformed": True}, "no cluster yet"),
+        ({"votes": False}, "b is not a voting member"),
+        ({"unformed": True}, "not formed a cluster yet"),
     ],
 )
 def test_attaching_says_why_it_has_no_deadlines(tmp_path: Path, answer: dict[str, Any] | None, problem: str) -> None:
@@ -115,12 +115,12 @@ def test_attaching_says_why_it_has_no_deadlines(tmp_path: Path, answer: dict[str
     ("other", "problem"),
     [
         (Answer({"mode": "a; reboot"}), "not a single word"),
-        (Answer({"wait_s": "reboot"}), "not like its default"),
-        (Answer({"wait_s": -1}), "not like its default"),
-        (Answer({"count": 1.5}), "not like its default"),
+        (Answer({"wait_s": "reboot"}), "type of its default"),
+        (Answer({"wait_s": -1}), "type of its default"),
+        (Answer({"count": 1.5}), "type of its default"),
         (Answer({"nothing": 1}), "'nothing'"),
-        (Answer({"mode": "slow"}), "differ in mode (fast, slow)"),
-        (Answer(voters=3), "has 3 voters, and 1 of them"),
+        (Answer({"mode": "slow"}), "different values for mode (fast, slow)"),
+        (Answer(voters=3), "3 voters, but Onethrone found 1"),
     ],
 )
 def test_uncertain_answers_leave_the_deadlines_unknown(other: Answer, problem: str) -> None:
@@ -147,7 +147,9 @@ def test_a_coordinator_is_found_by_any_of_its_names() -> None:
     assert assumed.coordinators == ("kv1", "kv2")
 
 
-@pytest.mark.parametrize(("condition", "problem"), [("mode == safe", "safe is not in"), ("mode = 1", "JMESPath")])
+@pytest.mark.parametrize(
+    ("condition", "problem"), [("mode == safe", "safe is not defined in"), ("mode = 1", "JMESPath")]
+)
 def test_a_wrong_condition_is_named(tmp_path: Path, condition: str, problem: str) -> None:
     (path := tmp_path / "thing.toml").write_text(THING.replace("strict && mode != 'fast'", condition))
     with pytest.raises(UsageError, match=problem):

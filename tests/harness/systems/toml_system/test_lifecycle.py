@@ -69,7 +69,7 @@ def test_init_waits_for_ready_but_not_for_a_server_that_needs_init_first(create:
     ("init", "message"),
     [
         ("echo no quorum >&2; test -e tried && sleep 600; touch tried; exit 3", "(exit code 3): no quorum"),
-        ("echo hm; sleep 600", "(it did not end): hm"),
+        ("echo hm; sleep 600", "(it did not finish): hm"),
     ],
 )
 def test_an_init_that_never_succeeds_is_quoted(create: Create, init: str, message: str) -> None:
@@ -184,16 +184,16 @@ def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("events.a = ''", r"\[events\] a: needs"),
-        ("events.a = []", r"\[events\] a: needs"),
-        ("events.a = ['x', ['y']]", r"\[events\] a: needs"),
-        ('events.a = "x\\ny"', r"\[events\] a: needs"),
-        ("stored.command = 'cat vote'", "stored: needs a command"),
-        ("guarantees.stored = 'always'", r"\[guarantees\] stored: needs \[stored\]"),
-        ("join = 'j'", "join: needs init"),
-        ("data_dir = '/var/db'", "data_dir: needs a folder below"),
-        ("data_dir = '../db'", "data_dir: needs a folder below"),
-        ("survives_power_cut = true", "survives_power_cut: needs data_dir"),
+        ("events.a = ''", r"\[events\] a: an event needs"),
+        ("events.a = []", r"\[events\] a: an event needs"),
+        ("events.a = ['x', ['y']]", r"\[events\] a: an event needs"),
+        ('events.a = "x\\ny"', r"\[events\] a: an event needs"),
+        ("stored.command = 'cat vote'", "stored: needs a `command`"),
+        ("guarantees.stored = 'always'", r"\[guarantees\] stored: needs both \[stored\]"),
+        ("join = 'j'", "join: requires `init`"),
+        ("data_dir = '/var/db'", 'data_dir: must be "." or a folder inside'),
+        ("data_dir = '../db'", 'data_dir: must be "." or a folder inside'),
+        ("survives_power_cut = true", "survives_power_cut: requires `data_dir`"),
     ],
 )
 def test_a_wrong_key_is_refused_with_its_line(create: Create, text: str, message: str) -> None:

@@ -88,16 +88,19 @@ def test_patterns_are_enough_for_an_import_and_not_for_a_run(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("start = 'x'\n[poll]\ncommand = 'x'\nleads = 'leader'", r"leads: is missing.*\[poll\] needs running servers"),
-        (f"{LEADS}[poll]\ncommand = 'x'", r"takes \[patterns\] if it has none"),
+        (
+            "start = 'x'\n[poll]\ncommand = 'x'\nleads = 'leader'",
+            r"leads: is missing.*\[poll\] only works with running servers",
+        ),
+        (f"{LEADS}[poll]\ncommand = 'x'", r"uses up those in \[patterns\]"),
         ("store = 'etcd'", "candidates for a lease"),
-        (f"log_format = 'konsul'\n{LEADS}", "log_format: needs one of client-go, consul, "),
-        (f"{LEADS}[imports]\nwriter = 'I am'", "writer: needs the group alias"),
-        (f"{LEADS}[imports]\nstarted = '(?P<version>.)'", "started: has a group 'version'"),
-        (f"{LEADS}[imports.symptoms]\ntired = 'x'", "tired: there is no such kind"),
-        (f"{LEADS}[imports.symptoms]\nstall = 3", "stall: needs a regular expression"),
-        ("log_format = 'consul'\nimports = { symptoms = 3 }", "symptoms: needs a table"),
-        ("log_format = 'consul'\npatterns = 3", "patterns: needs a table"),
+        (f"log_format = 'konsul'\n{LEADS}", "log_format: must be one of client-go, consul, "),
+        (f"{LEADS}[imports]\nwriter = 'I am'", "writer: needs the named group `alias`"),
+        (f"{LEADS}[imports]\nstarted = '(?P<version>.)'", "started: has an unknown named group 'version'"),
+        (f"{LEADS}[imports.symptoms]\ntired = 'x'", "tired: unknown symptom"),
+        (f"{LEADS}[imports.symptoms]\nstall = 3", "stall: must be a regular expression"),
+        ("log_format = 'consul'\nimports = { symptoms = 3 }", "symptoms: must be a table"),
+        ("log_format = 'consul'\npatterns = 3", "patterns: must be a table"),
     ],
 )
 def test_a_file_that_cannot_read_a_log_says_why(tmp_path: Path, text: str, message: str) -> None:

@@ -109,11 +109,11 @@ def test_a_server_that_joins_on_a_used_host_starts_afresh_with_the_output_of_ini
         ("[membership]\nadd = 'x'", "[membership] list: is missing"),
         (TABLE.replace("cat members", " "), "[membership] list: is missing"),
         (TABLE + "add_learner = 'x'", "[membership] promote: is missing"),
-        (TABLE + "start = 'x {member_id}'", "[membership] start: {member_id} has a value only in add"),
-        (TABLE + "removes_leader = false", "[membership] removes_leader: needs step_down"),
-        (TABLE + "replacement = 'both'", "[membership] replacement: needs 'add-first' or 'remove-first'"),
-        (TABLE.replace("{member_sid} from {peers}", "{id}"), "[membership] remove: needs {member_id}"),
-        (TABLE.replace("membership", "members"), "belong in the table [membership]"),
+        (TABLE + "start = 'x {member_id}'", "[membership] start: {member_id} can only be used in add"),
+        (TABLE + "removes_leader = false", "[membership] removes_leader: can only be false"),
+        (TABLE + "replacement = 'both'", "[membership] replacement: must be 'add-first' or 'remove-first'"),
+        (TABLE.replace("{member_sid} from {peers}", "{id}"), "[membership] remove: must name the server"),
+        (TABLE.replace("membership", "members"), "belong in the [membership] table"),
     ],
 )
 def test_a_mistake_in_the_table_is_named(text: str, message: str, tmp_path: Path) -> None:

@@ -79,12 +79,12 @@ def test_replication_follows_the_settings(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (REPLICATION, "coordinators: needs some of servers, not 'store'"),
-        ("[services.store]\ncount = 2", "start: needs the command"),
+        (REPLICATION, "coordinators: each entry must be one of servers, not 'store'"),
+        ("[services.store]\ncount = 2", "start: must be the command"),
         ('[services.store]\nstart = "x"\ncount = 10', "count"),
-        ('[services.host]\nstart = "x"', "no placeholder"),
+        ('[services.host]\nstart = "x"', "name of a placeholder"),
         ('[services.stores]\nstart = "x"', "also the name of a setting"),
-        ("[services]\nstore = 3", "needs a table"),
+        ("[services]\nstore = 3", "must be a table"),
         ("[replication]\nquorum = -1", "quorum"),
     ],
 )
@@ -128,7 +128,7 @@ def test_a_limit_in_the_file_or_the_plan_enforces_its_guarantee(
 
 
 def test_only_a_primary_has_limits(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=r"durability.*with \[replication\] a limit"):
+    with pytest.raises(UsageError, match=r"durability.*with \[replication\], a limit"):
         create(tmp_path, f"{CLIENTS}{SERVERS}{SERVICES}[guarantees]\ndurability = 100")
-    with pytest.raises(UsageError, match=r"lost_writes.*is a limit for a primary"):
+    with pytest.raises(UsageError, match=r"lost_writes.*applies only to a primary"):
         checks.check(Plan(hosts=HostsPlan(make="lab:3")).with_key("limits.lost_writes", 5), "plan")

@@ -85,9 +85,9 @@ def test_set_changes_commands_numbers_and_the_profile(thing: Path) -> None:
     ("change", "message"),
     [
         ("flag=x", r"did you mean flags\?"),
-        ("port=high", "needs a whole number"),
+        ("port=high", "must be a whole number"),
         ("port=70000", "ports: .* 65535"),
-        ("election_ms=0", "detect_s: .*\n.* you set: election_ms = 0"),
+        ("election_ms=0", "detect_s: .*\n.* you changed: election_ms = 0"),
     ],
 )
 def test_a_wrong_setting_is_refused(thing: Path, change: str, message: str) -> None:
@@ -98,17 +98,17 @@ def test_a_wrong_setting_is_refused(thing: Path, change: str, message: str) -> N
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("settings = 3", "needs a table"),
+        ("settings = 3", "must be a table"),
         ("settings.host = 'a'", "reserved"),
         ("settings.Big = 1", "lowercase"),
-        ("settings.version = 1.10", "needs a string"),
-        ("settings.list = [1]", "needs a string, a number"),
-        ("settings.wait_s = 'long'", "needs seconds"),
-        ("settings.tick_ms = 'fast'", "needs a whole number"),
+        ("settings.version = 1.10", "must be a string"),
+        ("settings.list = [1]", "must be a string, a number"),
+        ("settings.wait_s = 'long'", "must be a number of seconds"),
+        ("settings.tick_ms = 'fast'", "must be a non-negative integer"),
         ("files.a = { from = 'nowhere' }", "nowhere cannot be read"),
-        ("files.a = { form = 'a' }", "needs a text, or"),
-        ("id = 'thing'", "all servers would have the same one"),
-        ("files = 1", "needs a table, not 1"),
+        ("files.a = { form = 'a' }", "must be a string with"),
+        ("id = 'thing'", "all servers would have the same ID"),
+        ("files = 1", "must be a table, not 1"),
         ("files = { a = '', 'a/b' = '' }", "'a' cannot be both a file and a folder"),
         ("data_dir = 'db'\nfiles.db = ''", "'db' cannot be both a file and a folder"),
         ('ready = "a\\u0000"', "ready: cannot contain a null character"),
@@ -135,7 +135,7 @@ def test_only_an_uncertain_placeholder_earns_a_warning(thing: Path, capsys: pyte
     assert not capsys.readouterr().err
     thing.write_text(f'ready = "ping {{adress}}"\n{THING}')
     read(thing)
-    assert ":1: ready: {adress} is not a placeholder, and stays as it is (did you mean {address}?" in (
+    assert ":1: ready: {adress} is not a known placeholder, so it is left unchanged (did you mean {address}?" in (
         capsys.readouterr().err
     )
 

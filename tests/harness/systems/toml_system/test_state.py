@@ -383,12 +383,12 @@ def test_a_leader_that_is_empty_or_nobody_leaves_the_server_without_one(tmp_path
     ("source", "problem"),
     [
         ({"when": "members[{index}].name == '{host}' && id == `{sid}` && \"a-b\""}, ""),
-        ({"when": "id == 21450"}, "cannot be parsed; write a string as"),
-        ({"when": 'state == "Leader"'}, "compares with the name of a field"),
-        ({"when": "ismaster == true"}, "compares with the name of a field"),
-        ({"when": "startswith(a, 'b')"}, "there is no function startswith()"),
-        ({"view": "a"}, "has a key 'view'; it may have when, epoch"),
-        ({"when": 3}, "needs a regular expression, or a table"),
+        ({"when": "id == 21450"}, "cannot be parsed; write strings as"),
+        ({"when": 'state == "Leader"'}, "read as a field name"),
+        ({"when": "ismaster == true"}, "read as a field name"),
+        ({"when": "startswith(a, 'b')"}, "unknown function startswith()"),
+        ({"view": "a"}, "has an unknown key 'view' (allowed: when, epoch)"),
+        ({"when": 3}, "must be a regular expression or a table"),
         ({}, "is empty"),
     ],
 )
@@ -419,7 +419,7 @@ def test_long_errors_leave_the_summary_short() -> None:
     errors = ReportedErrors()
     for word in "abcdefg":
         errors.add(Op(1, 1, "n1", "info", "complaint", {"signature": signature_of(f"{word}: " * 200)}))
-    assert errors.summary().endswith("and 5 more kinds of errors.")
+    assert errors.summary().endswith("and 5 other error types.")
 
 
 # ---- names -----------------------------------------------------------------------------------------------------------
@@ -443,7 +443,7 @@ def test_a_server_has_many_names(name: str, host: str | None) -> None:
 
 
 def test_an_alias_must_not_be_the_id_of_another_server(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="'1' would be a name of both n2 and n1"):
+    with pytest.raises(UsageError, match="'1' would refer to both n2 and n1"):
         system(tmp_path, 'id = "{sid}"\naliases = ["{index}"]', LOG)
 
 

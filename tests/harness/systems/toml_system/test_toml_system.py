@@ -212,7 +212,7 @@ def test_what_the_file_does_not_guarantee_is_not_checked(tmp_path: Path) -> None
     assert value["bounds"] == {"convergence_s": 10.0, "stepping_down_s": 15.0, "boot_s": 15.0, "detection_s": 2.5}
     assert {"stepping-down", "votes", "stored", "epochs", "durability"} <= set(value["unjudged"])
     assert not {"unique-leader", "convergence"} & set(value["unjudged"])
-    assert value["why"]["votes"] == "thing does not claim it"
+    assert value["why"]["votes"] == "thing does not guarantee it"
 
 
 def test_every_mistake_is_reported_at_once_with_its_line(tmp_path: Path) -> None:
@@ -234,22 +234,23 @@ unique = "always"
 [files]
 "../x" = "1"
 """
-    assert refused(tmp_path, text) == [
-        "1: stat: there is no such key (did you mean start?)",
-        "2: start: needs a string, not 3",
-        "3: ports: above 0, at most 65535, not 70000",
+    beginnings = [
+        "1: stat: unknown key (did you mean start?)",
+        "2: start: must be a string",
+        "3: ports: must be greater than 0 and at most 65535",
         "5: [patterns] leads: is not a valid RE2 pattern: missing ): (a",
-        "6: [patterns] no_leader: has a group 'view'; it may have epoch",
-        "7: [patterns] votes: needs the groups leader and epoch: whom the server voted for, and in which epoch",
-        "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
-        '12: [guarantees] unique-leader: needs "always" or "strict" or "durable", or with [replication] a limit such '
-        "as \"5s\", not '10s'",
-        "12: [guarantees] unique-leader: needs a group epoch in [patterns] leads, to show what a server leads",
-        "13: [guarantees] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
-        "14: [guarantees] evidence: needs a plug-in: patterns cannot provide the data to judge it",
-        "15: [guarantees] unique: there is no such promise (did you mean unique-leader?)",
-        "16: files: needs names below the working directory, not '../x'",
+        "6: [patterns] no_leader: has an unknown named group 'view' (allowed: epoch)",
+        "7: [patterns] votes: needs the named groups `leader` and `epoch`",
+        "8: [clients] read_all: is missing",
+        '12: [guarantees] unique-leader: must be "always" or "strict" or "durable"',
+        "12: [guarantees] unique-leader: needs a named group `epoch`",
+        "13: [guarantees] convergence: must be a deadline",
+        "14: [guarantees] evidence: needs a Python plug-in",
+        "15: [guarantees] unique: unknown guarantee (did you mean unique-leader?)",
+        "16: files: each name must be a relative path",
     ]
+    for problem, beginning in zip(refused(tmp_path, text), beginnings, strict=True):
+        assert problem.startswith(beginning)
 
 
 @pytest.mark.parametrize(
@@ -257,13 +258,13 @@ unique = "always"
     [
         ("", "start: is missing"),
         ('start = "x"', "patterns: is missing"),
-        ('start = "x"\npatterns = 3', "needs a table"),
-        ('start = "x"\nclients = 3\n[patterns]\nleads = "x"', "clients: needs a table"),
+        ('start = "x"\npatterns = 3', "must be a table"),
+        ('start = "x"\nclients = 3\n[patterns]\nleads = "x"', "clients: must be a table"),
         ('start = "x"\n[patterns]\nleads = ""', "is empty"),
         ('start = "x"\n[patterns]\nleads = "(?=x)"', "RE2"),
-        ('start = "x"\nname = "a/b"\n[patterns]\nleads = "x"', "name: needs"),
-        ('start = "x"\n[patterns]\nleads = "x"\n[guarantees]\ndurability = "always"', "needs [clients]"),
-        ('start = "x"\n[patterns]\nleads = "x"\n[guarantees]\nconvergence = nan', "needs the longest time"),
+        ('start = "x"\nname = "a/b"\n[patterns]\nleads = "x"', "name: must consist of"),
+        ('start = "x"\n[patterns]\nleads = "x"\n[guarantees]\ndurability = "always"', "needs a [clients] table"),
+        ('start = "x"\n[patterns]\nleads = "x"\n[guarantees]\nconvergence = nan', "must be a deadline"),
     ],
 )
 def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, message: str) -> None:

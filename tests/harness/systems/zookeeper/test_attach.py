@@ -83,7 +83,7 @@ def test_a_log_in_an_unknown_layout_is_refused_although_the_server_answers(log: 
     leader = server("b", "1", SAYS.format(zxid="500000000", mode="leader"), backlog=lambda: log)
     with pytest.raises(UnreadableLog, match="default layout") as refused:
         configured(ensemble(b=leader))
-    assert refused.value.message == f"b: what its server reports is not understood, for example: {sample}"
+    assert refused.value.message == f"b: cannot parse the server's state from its output, for example: {sample}"
 
 
 @pytest.mark.parametrize(
@@ -114,21 +114,21 @@ def test_members_may_stand_in_the_dynamic_file() -> None:
 @pytest.mark.parametrize(
     ("changed", "expected"),
     [
-        ({"b": server("b", "2")}, "b and c are both server 2"),
-        ({"b": server("b", "4")}, "b is server 4, which the configuration of a does not have"),
-        ({"b": server("b", "rm -rf")}, "b: /data/myid holds 'rm -rf', which is not a server id"),
-        ({"a": server("a", "7", config="dataDir=/data\n")}, "names no servers, so zk.service is in no ensemble"),
+        ({"b": server("b", "2")}, "b and c both have the server ID 2"),
+        ({"b": server("b", "4")}, "b has the server ID 4, which is not in the configuration of a"),
+        ({"b": server("b", "rm -rf")}, "b: /data/myid contains 'rm -rf', which is not a server ID"),
+        ({"a": server("a", "7", config="dataDir=/data\n")}, "zk.service is not part of an ensemble"),
         ({"b": server("b", "1", listens=frozenset({80}))}, "which does not listen on the election port 3888"),
         (
             {"b": server("b", "1", argv=("nginx", "-g"))},
             "b: zk.service is process 38 (nginx), which is not a ZooKeeper",
         ),
-        ({"a": server("a", "7", config=ZOO_CFG + "server.3=nonsense\n")}, "server.3=nonsense is not understood"),
-        ({"a": server("a", "7", config=ZOO_CFG + "server.3=zk3:2888:3888\n")}, "the ensemble has server 3 (zk3), too"),
-        ({"a": server("a", "7", config=ZOO_CFG + "server.x=zk3:2888:3888\n")}, "server.x=zk3:2888:3888 is not"),
+        ({"a": server("a", "7", config=ZOO_CFG + "server.3=nonsense\n")}, "cannot parse server.3=nonsense"),
+        ({"a": server("a", "7", config=ZOO_CFG + "server.3=zk3:2888:3888\n")}, "also includes server 3 (zk3)"),
+        ({"a": server("a", "7", config=ZOO_CFG + "server.x=zk3:2888:3888\n")}, "cannot parse server.x=zk3:2888:3888"),
         ({"a": server("a", "7", config=ZOO_CFG + "group.1=1:2:9\n")}, "group.1 names '9', which is not a server"),
         ({"a": server("a", "7", config=ZOO_CFG + "group.1=1:2\nweight.1=x\n")}, "weight.1=x is not a number"),
-        ({"b": server("b", "1" * 5000)}, "which is not a server id"),
+        ({"b": server("b", "1" * 5000)}, "which is not a server ID"),
     ],
 )
 def test_servers_that_are_no_whole_ensemble_are_refused(changed: dict[str, RunningServer], expected: str) -> None:

@@ -124,7 +124,7 @@ def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: 
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert verdict.summary.endswith(
-        " The servers themselves reported 2 NullPointerExceptions in Learner.syncWithLeader, 229 writes out of order, "
+        " The servers logged 2 NullPointerExceptions in Learner.syncWithLeader, 229 writes out of order, "
         '1 occurrence of "<b>DataTree</b>: this is odd" and 1 error without a signature.'
     )
     first = verdict.reported_errors[0]

@@ -123,7 +123,7 @@ def test_its_version_is_known_and_what_it_left_on_its_disks_was_inspected(
     for host in ("n1", "n2", "n3"):
         logs = (run / host / "data").glob("log.*")
         assert sum(len(list(transactions(log.read_bytes()))) for log in logs) >= 20
-    assert "is not inspected" not in (run / "controller.log").read_text()
+    assert "cannot inspect" not in (run / "controller.log").read_text()
 
 
 def test_no_line_of_its_log_is_unreadable_that_no_kill_cut(ops: list[Op]) -> None:

@@ -63,9 +63,9 @@ def test_a_version_chooses_among_unpacked_releases(tmp_path: Path) -> None:
     settings = ReleaseSettings(jars=pattern, version="3.5.6")
     assert not settings.problems()
     assert ZooKeeper(settings, ENSEMBLE).profile().title == "ZooKeeper 3.5.6"
-    assert "no jar in" in ReleaseSettings(jars=pattern, version="3.5.7").problems()[0]
-    assert "name the release" in ReleaseSettings(jars=pattern).problems()[0]
-    assert "not fetched" in ReleaseSettings(jars=settings.folder, version="3.5.7").problems()[0]
+    assert "no JAR files in" in ReleaseSettings(jars=pattern, version="3.5.7").problems()[0]
+    assert "must give a version" in ReleaseSettings(jars=pattern).problems()[0]
+    assert "does not download" in ReleaseSettings(jars=settings.folder, version="3.5.7").problems()[0]
 
 
 def test_without_jars_it_is_debians_on_the_hosts() -> None:
@@ -80,18 +80,24 @@ def test_what_is_no_release_is_refused_with_the_reason(tmp_path: Path) -> None:
         (found,) = ReleaseSettings(jars=str(folder)).problems()
         return found.removeprefix("jars: ").replace(str(tmp_path), "HERE")
 
-    assert problem(tmp_path / "nowhere") == "there is no jar in HERE/nowhere; give the unpacked folder of a release"
-    assert problem("zk").startswith("give an absolute path, such as /")
+    assert (
+        problem(tmp_path / "nowhere")
+        == "found no JAR files in HERE/nowhere; use the folder of an unpacked ZooKeeper release"
+    )
+    assert problem("zk").startswith("must be an absolute path, such as /")
     jar(tmp_path / "a" / "client.jar", "org/apache/zookeeper/ZooKeeper.class")
-    assert problem(tmp_path / "a") == "HERE/a needs one jar with ZooKeeper's server, and has none"
+    assert problem(tmp_path / "a") == "HERE/a must contain exactly one JAR file with the ZooKeeper server, but has none"
     server(tmp_path / "b" / "one.jar", "3.8.0")
-    assert "HERE/b has none of logback-classic" in problem(tmp_path / "b")
+    assert "HERE/b has no logging backend (one of logback-classic" in problem(tmp_path / "b")
     server(tmp_path / "c" / "one.jar", "3.8.0")
     server(tmp_path / "c" / "two.jar", "3.9.0")
-    assert problem(tmp_path / "c") == "HERE/c needs one jar with ZooKeeper's server, and has 2: one.jar, two.jar"
+    assert (
+        problem(tmp_path / "c")
+        == "HERE/c must contain exactly one JAR file with the ZooKeeper server, but has 2: one.jar, two.jar"
+    )
     (tmp_path / "d").mkdir()
     (tmp_path / "d" / "odd.jar").write_bytes(b"PK\x03\x04 and no more")
-    assert problem(tmp_path / "d").startswith("HERE/d/odd.jar is not a jar: ")
+    assert problem(tmp_path / "d").startswith("HERE/d/odd.jar is not a valid JAR file: ")
 
 
 def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) -> None:
@@ -101,11 +107,13 @@ def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) 
         return str(process.exception)
 
     zookeeper = ("--system", "zookeeper")
-    assert refusal(*zookeeper, "--set", "jar=/x") == "--set jar: there is no such key (did you mean jars?)"
-    assert refusal(*zookeeper, "--set", "jars") == "--set: 'jars' is not KEY=VALUE"
-    assert refusal("--set", "tick_ms=soon") == "--set tick_ms: needs a whole number, not the string 'soon'"
-    assert refusal("--set", "tick_ms=0") == "[system.onethrone] tick_ms: above 0, at most 60000, not 0"
-    assert "there is no jar in /nowhere" in refusal(*zookeeper, "--set", "tick_ms=200", "--set", "jars=/nowhere")
+    assert refusal(*zookeeper, "--set", "jar=/x") == "--set jar: unknown key (did you mean jars?)"
+    assert refusal(*zookeeper, "--set", "jars") == "--set: 'jars' must have the form KEY=VALUE"
+    assert refusal("--set", "tick_ms=soon") == "--set tick_ms: must be a whole number, not the string 'soon'"
+    assert (
+        refusal("--set", "tick_ms=0") == "[system.onethrone] tick_ms: must be greater than 0 and at most 60000, not 0"
+    )
+    assert "found no JAR files in /nowhere" in refusal(*zookeeper, "--set", "tick_ms=200", "--set", "jars=/nowhere")
     assert not (tmp_path / "results").exists()
 
 

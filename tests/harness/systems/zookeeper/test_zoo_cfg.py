@@ -42,16 +42,16 @@ OURS_REFUSES = (
     "is not the name or address of a host",
     r"a port of .* is not a number from 1 to 65535",
     r"'\+?0+' is not \[host:\]clientPort",
-    "the value is below 1",
+    "the value must be at least 1",
     "is below [01]$",
     "there is no participant",
     "gives the same (server|group) id",
-    "is the id of no participant",
+    "is not the id of a participant",
     "the group is empty",
     r"is not a whole number from 0 to 2\^31-1",
     "is no (server|group) id",
-    "with other white space",
-    "says client address",
+    "with different whitespace",
+    "already sets the client address to",
 )
 """What ZooKeeper accepts and ours refuses (docs/node/deviations.md, "Configuration")."""
 

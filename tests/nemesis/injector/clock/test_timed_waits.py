@@ -108,11 +108,11 @@ def test_no_wait_spins_under_a_wall_clock_that_is_behind(one: Ensemble, tmp_path
 def test_a_static_program_is_left_out_and_untouched(one: Ensemble, tmp_path: Path, cc: str) -> None:
     start(one, tmp_path, f"{cc} -static -pthread waiter.c -o $APP")
     ways = all_ways(one)
-    assert "app is linked statically" in one.refused("n1", "clock", fault="f1", **JUMP)
+    assert "app is statically linked" in one.refused("n1", "clock", fault="f1", **JUMP)
     assert wait_for(lambda: one.seen.named("n1", "unsupported"), "the run learns of it")[-1]["kind"] == "clock"
     assert_waits(one, ways)
     one.ask("n1", "kill", fault="f2")
-    assert "app is linked statically" in one.refused("n1", "clock", fault="f3", **JUMP)
+    assert "app is statically linked" in one.refused("n1", "clock", fault="f3", **JUMP)
 
 
 @compiler
@@ -133,7 +133,7 @@ def test_a_program_that_bypasses_its_c_library_is_left_out(one: Ensemble, tmp_pa
     await_call(one, pid, 128)
     one.sh("n1", f"kill -USR1 {pid}")
     await_call(one, pid, 230)
-    assert "to the kernel directly" in one.refused("n1", "clock", fault="f1", **JUMP)
+    assert "directly to the kernel" in one.refused("n1", "clock", fault="f1", **JUMP)
 
 
 @compiler

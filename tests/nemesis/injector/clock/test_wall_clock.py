@@ -128,7 +128,7 @@ def test_whoever_heals_after_the_injector_puts_the_clock_right_once_or_twice(mac
 def test_the_watchdog_knows_the_right_time_before_the_clock_is_set(machine: Machine) -> None:
     """The injector may be killed between the two; to undo what was not done does no harm then."""
     machine.refuses = "Operation not permitted"
-    with pytest.raises(Indeterminate, match="cannot be set: Operation not permitted"):
+    with pytest.raises(Indeterminate, match="cannot set the host's clock: Operation not permitted"):
         machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     assert machine.watchdog_states[0]["host_clock"]["lead"] == pytest.approx(1_700_000_000 * SECOND, abs=1e6)
 
@@ -150,7 +150,7 @@ def test_an_undo_that_failed_is_done_when_it_is_asked_for_again(machine: Machine
 
 
 def test_a_clock_that_is_not_the_hosts_own_is_never_set(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: "chronyd would set its clock meanwhile")
+    monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: "chronyd would correct the clock meanwhile")
     with pytest.raises(Refused, match="chronyd"):
         machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     assert off_ms(machine) == 0
@@ -163,7 +163,7 @@ def test_a_service_that_sets_the_clock_is_a_reason_to_leave_it_alone(
     service = shutil.copy("/bin/sleep", tmp_path / "systemd-timesyncd")
     with subprocess.Popen([service, "60"]) as running:
         try:
-            assert capabilities.why_clock_is_shared().startswith("systemd-timesyncd would set its clock")
+            assert capabilities.why_clock_is_shared().startswith("systemd-timesyncd would correct the clock")
         finally:
             running.kill()
 

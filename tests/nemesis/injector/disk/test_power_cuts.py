@@ -250,7 +250,7 @@ def test_random_writes_are_lost_exactly_or_else_the_evidence_says_so(
     ("line", "why"),
     [
         ("import ctypes; ctypes.CDLL(None).syscall(425, 1, None)", "it uses io_uring"),
-        ("write('/proc/self/fd/1', b'', os.O_SYNC)", "it writes synchronously to a file without a name"),
+        ("write('/proc/self/fd/1', b'', os.O_SYNC)", "it writes synchronously to an unnamed file"),
         (f"for n in range({FILES_MAX}): open(str(n), 'w').close()", f"it has more than {FILES_MAX} files"),
     ],
 )
@@ -292,7 +292,7 @@ def test_a_cut_hides_the_host_and_takes_data_also_from_a_server_that_is_down(one
 def test_a_server_without_snapshots_is_not_touched(one: Ensemble) -> None:
     pid = one.start("n1", "import signal; signal.pause()", syncs={"wrap_at": 0})
     answer = one.injectors["n1"].request("power-off", DEADLINE_S, fault="f1")
-    assert "was not started with snapshots" in answer.error
+    assert "without tracking of unsynced writes" in answer.error
     assert one.ask("n1", "status")["servers"]["server"]["pid"] == pid
 
 

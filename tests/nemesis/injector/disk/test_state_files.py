@@ -76,5 +76,5 @@ def test_where_the_kernel_cannot_watch_every_look_reads_every_file(
 
 def test_what_would_take_too_long_to_read_is_refused(tmp_path: Path) -> None:
     (tmp_path / "vote").write_bytes(bytes(state_files.BYTES_MAX + 1))
-    with pytest.raises(Refused, match="hold more than"):
+    with pytest.raises(Refused, match="contain more than"):
         state_files.read([str(tmp_path / "vote")])

@@ -281,4 +281,4 @@ def test_a_host_whose_sandbox_has_a_listener_lacks_the_capability() -> None:
         with subprocess.Popen(argv, stderr=subprocess.PIPE, text=True) as process:
             door.sendto(b".", door.recvfrom(1, socket.MSG_PEEK)[1])  # the listener stays open in the socket
             _, reason = process.communicate(timeout=DEADLINE_S)
-    assert reason == "its kernel refuses a seccomp filter with a listener: Device or resource busy\n"
+    assert reason == "the kernel rejects a seccomp filter with a listener: Device or resource busy\n"

@@ -198,7 +198,7 @@ def test_a_queue_that_cannot_be_removed_is_not_reported_as_undone_at_the_second_
     three.sh("n2", "mount --bind /bin/false $(which tc)")
     try:
         for _ in range(2):
-            assert three.refused("n2", "undo", fault="f1") == "our queue on eth0 cannot be removed"
+            assert three.refused("n2", "undo", fault="f1") == "cannot remove Onethrone's tc qdisc from eth0"
     finally:
         three.sh("n2", "umount $(which tc)")
     three.ask("n2", "undo", fault="f1")
@@ -216,7 +216,7 @@ def test_a_queue_of_somebody_else_is_left_alone(three: Ensemble) -> None:
     three.sh("n2", "tc qdisc add dev eth0 root handle 5: tbf rate 100mbit burst 32kbit latency 400ms")
     before = three.sh("n2", "tc qdisc show dev eth0")
     error = three.refused("n2", "net", fault="f1", links=from_(three, "n1", slow={"bytes_per_s": 1000}))
-    assert "eth0 has a queue of somebody else (tbf 5:)" in error
+    assert "eth0 already has a tc qdisc (tbf 5:)" in error
     assert three.sh("n2", "tc qdisc show dev eth0") == before
     three.sh("n2", "tc qdisc del dev eth0 root")
 
@@ -395,15 +395,15 @@ def test_an_ipv6_controller_finds_an_isolated_host_again_when_its_neighbours_are
 @pytest.mark.parametrize(
     ("request_", "says"),
     [
-        ({"fault": "f1", "links": {}}, '"links" has to be an object'),
+        ({"fault": "f1", "links": {}}, '"links" must be an object'),
         ({"fault": "f1", "links": {"n2": {"drop": True}}}, "'n2' is not an IP address"),
-        ({"fault": "f1", "links": {"10.0.0.1": {"burn": 1}}}, "has to hold one or more of drop, refuse, loss_percent"),
+        ({"fault": "f1", "links": {"10.0.0.1": {"burn": 1}}}, "must contain one or more of drop, refuse, loss_percent"),
         ({"fault": "f1", "links": {"10.0.0.1": {"loss_percent": 101}}}, "more than 100"),
         ({"fault": "f1", "links": {"10.0.0.1": {"bytes_per_s": "x"}}}, "not a number above 0"),
-        ({"fault": "a; flush ruleset", "links": {"10.0.0.1": {"drop": True}}}, "not an id"),
-        ({"fault": "f1", "links": {"10.0.0.1": {"drop": True}}, "flap": {"cut_ms": 1}}, "from 10 to 60000"),
-        ({"fault": "f1", "links": {"10.42.0.2": {"slow": 7}}}, "takes one of slow, delay"),
-        ({"fault": "f1", "links": {"10.42.0.2": {"slow": {"bytes_per_s": 1}}}}, "from 100 to 1e+09"),
+        ({"fault": "a; flush ruleset", "links": {"10.0.0.1": {"drop": True}}}, "not a valid id"),
+        ({"fault": "f1", "links": {"10.0.0.1": {"drop": True}}, "flap": {"cut_ms": 1}}, "between 10 and 60000"),
+        ({"fault": "f1", "links": {"10.42.0.2": {"slow": 7}}}, "needs exactly one of slow, delay"),
+        ({"fault": "f1", "links": {"10.42.0.2": {"slow": {"bytes_per_s": 1}}}}, "between 100 and 1e+09"),
     ],
 )
 def test_what_makes_no_sense_is_refused_and_nothing_of_it_is_in_force(
@@ -481,4 +481,4 @@ def test_isolating_clients_spares_peers_other_ports_and_one_user(three: Ensemble
     for fault in ("f1", "f2"):
         assert three.ask("n1", "undo", fault=fault)["packets"]
     check_connection(three, "n1", 7124, True)
-    assert "give the fault a port" in three.refused("n1", "net", fault="f3", clients={"ports": []})
+    assert "does not declare a client port" in three.refused("n1", "net", fault="f3", clients={"ports": []})

@@ -34,7 +34,7 @@ def start(one: Ensemble) -> tuple[int, int]:
 def test_a_paused_program_stays_so_through_other_faults_and_a_restart(one: Ensemble) -> None:
     server, program = start(one)
     refusal = one.injectors["n1"].request("pause", DEADLINE_S, fault="f0", process="patroni")
-    assert "no process called patroni; it has: python3, sleep" in refusal.error
+    assert "no process named patroni; its processes are: python3, sleep" in refusal.error
     assert one.ask("n1", "pause", fault="f1", process="sleep") == {"pids": [program], "states": ["T"]}
     for do, params in (("pause", {}), ("throttle", {"percent": 50, "period_ms": 100})):
         one.ask("n1", do, fault="f2", **params)

@@ -189,7 +189,7 @@ def test_a_kill_is_not_over_before_its_server_is_up_again_however_often_that_was
     one.ask("n1", "kill", fault="f1")
     one.sh("n1", "rmdir /root/here")  # nothing starts there now, as on a full disk
     for _ in range(2):
-        assert "cannot be started" in one.refused("n1", "undo", fault="f1")
+        assert "cannot start" in one.refused("n1", "undo", fault="f1")
         assert one.ask("n1", "status")["faults"] == ["f1"]
     one.sh("n1", "mkdir /root/here")
     assert one.state("n1", one.ask("n1", "undo", fault="f1")["pid"]) in RUNNING
@@ -232,8 +232,8 @@ def test_an_end_that_nobody_asked_for_is_reported(one: Ensemble) -> None:
 def test_a_server_that_cannot_be_started_is_refused_with_the_reason(one: Ensemble) -> None:
     error = one.refused("n1", "start", server={"argv": ["/nowhere/java"]})
     assert "No such file or directory: '/nowhere/java'" in error
-    assert "argv: has to be a list of strings" in one.refused("n1", "start", server={"argv": "java"})
-    assert "clock: 'sundial' is none of" in one.refused("n1", "start", server={"argv": ["true"], "clock": "sundial"})
+    assert "argv: must be a list of strings" in one.refused("n1", "start", server={"argv": "java"})
+    assert "clock: 'sundial' is not one of" in one.refused("n1", "start", server={"argv": ["true"], "clock": "sundial"})
 
 
 # ---- without space ----
@@ -263,7 +263,7 @@ def test_a_server_whose_disk_is_full_ends_by_itself_and_is_started_again_when_th
 def test_the_hosts_own_disk_is_never_filled() -> None:
     with ensemble(1) as host:
         host.start("n1", IDLE)
-        assert "on the host's own disk, which is never filled" in host.refused("n1", "fill", fault="f1")
+        assert "on the host's real disk" in host.refused("n1", "fill", fault="f1")
 
 
 # ---- asked ----
@@ -553,11 +553,11 @@ def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_ske
 ) -> None:
     one.start("n1", CLOCKS, clock="monotonic")
     assert "cannot go backwards" in one.refused("n1", "clock", fault="f1", change="jump", offset_ms=-1000)
-    assert "none of jump, skew" in one.refused("n1", "clock", fault="f1", change="melt")
-    assert "needs rate" in one.refused("n1", "clock", fault="f1", change="skew")
+    assert "not one of jump, skew" in one.refused("n1", "clock", fault="f1", change="melt")
+    assert "needs a number for rate" in one.refused("n1", "clock", fault="f1", change="skew")
     one.ask("n1", "stop")
     one.start("n1", IDLE)
-    assert "not started with a clock" in one.refused("n1", "clock", fault="f1", change="freeze")
+    assert "without support for clock skew" in one.refused("n1", "clock", fault="f1", change="freeze")
 
 
 @pytest.mark.slow

@@ -73,4 +73,6 @@ def test_a_supervisor_of_ours_is_not_throttled(one: Ensemble) -> None:
 
 def test_a_share_that_is_no_number_is_refused(one: Ensemble) -> None:
     start(one)
-    assert one.refused("n1", "throttle", fault="f1", percent="half") == "percent: 'half' is not a number from 1 to 99"
+    assert (
+        one.refused("n1", "throttle", fault="f1", percent="half") == "percent: 'half' is not a number between 1 and 99"
+    )
