@@ -30,6 +30,7 @@ REPLACEMENTS = [
     (r" \(commit [0-9a-f]{7,}[^)\n]*\)|,? commit [0-9a-f]{7,}[\w+-]*", ""),
     # Progress lines begin with the elapsed time.
     (r"(?m)^ *\d+\.\d\ds  ", "<elapsed>  "),
+    (r"than this replay \([0-9a-f]+\)", "than this replay (<hash of the server's source code>)"),
     (r"[ \t]+\n", "\n"),
 ]
 
