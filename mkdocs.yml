@@ -41,7 +41,7 @@ markdown_extensions:
 nav:
   - Home: index.md
   - questions.md
-  - Tutorials: [compose.md, writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
+  - Tutorials: [tutorial.md, compose.md, lease-tutorial.md, writing-a-system.md, incident-tutorial.md]
   - How-to guides:
       - install.md
       - running.md
@@ -71,11 +71,11 @@ nav:
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md
-  - Explanation: [limits.md, checking.md, findings.md, forty-incidents.md]
-  - Our own server and its simulator:
+  - Background: [limits.md, checking.md, findings.md, recall.md, forty-incidents.md]
+  - The built-in test server:
       - node/simulation.md
       - node/bugs.md
       - node/protocol.md
       - node/states.md
       - node/deviations.md
-  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md, recall.md]
+  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md]
